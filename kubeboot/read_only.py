@@ -81,6 +81,10 @@ def afresh() -> Iterator[None]:
         _is_afresh.reset(token)
 
 
+def is_afresh() -> bool:
+    return _is_afresh.get()
+
+
 def is_active() -> bool:
     return Scope.current is not None
 

@@ -6,7 +6,7 @@ import io
 
 from kubeboot.host.api import HostView
 
-_BLOCK = 1 << 17
+BLOCK = 1 << 17
 
 
 class _MachineFile(io.RawIOBase):
@@ -34,4 +34,4 @@ class _MachineFile(io.RawIOBase):
 def open_file(host: HostView, path: str) -> io.BufferedReader | None:
     """Return the file, for reading; None if it does not exist."""
     stat = host.stat(path)
-    return None if stat is None else io.BufferedReader(_MachineFile(host, path, stat.size), _BLOCK)
+    return None if stat is None else io.BufferedReader(_MachineFile(host, path, stat.size), BLOCK)

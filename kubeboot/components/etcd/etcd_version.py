@@ -7,13 +7,12 @@ import functools
 
 from kubeboot import render, retries, unknown
 from kubeboot.components.control_plane.api_server_pause import Replaced
-from kubeboot.components.etcd import local_member
+from kubeboot.components.etcd import live_database, local_member
 from kubeboot.components.etcd.learner import own_member
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.config.versions import numbers
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host.open_file import open_file
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.kube.etcd.etcd_api import EtcdView, Member, MemberStatus
 from kubeboot.steps import pod_logs
@@ -117,8 +116,7 @@ class DataFitEarlierEtcd:
 
 
 def _stored_version(view: View, member: LocalMember) -> str:
-    file = open_file(view.host, member.database)
-    return etcd_snapshot.read_cluster_version(file, member.database) if file else ""
+    return live_database.read(view.host, member.database, etcd_snapshot.read_cluster_version) or ""
 
 
 def running_versions(etcd: EtcdView) -> frozenset[str]:

@@ -38,6 +38,8 @@ class BatchView(SshView):
         """The commands that the next `fetch` runs."""
 
     def _query(self, query: Query[T]) -> T:
+        if read_only.is_afresh():
+            return super()._query(query)
         key = (query.argv, query.stdin)
         if key not in self._known:
             self._known[key] = self._read_or_postpone(query)

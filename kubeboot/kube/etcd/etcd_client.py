@@ -321,6 +321,16 @@ class MemberClient(Client):
         """Return this member's status."""
         return self.status(self._server)
 
+    def look(self, path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Send a read-only request once. Its failure begins no outage, because the caller can do without."""
+        return self._post(self._server, path, data, REQUEST_TIMEOUT)
+
+    def cluster_version(self) -> str:
+        """Return the version that the members have agreed on, such as `3.7.0`; empty if there is none yet."""
+        answer = self._session_to(self._server).request("GET", "/version", timeout=REQUEST_TIMEOUT)
+        version = str((http.json_object(answer.body) or {}).get("etcdcluster", ""))
+        return version if version[:1].isdigit() else ""
+
     def _send(
         self,
         path: str,

@@ -1,6 +1,8 @@
 """Reads an etcd database or snapshot file: revision, members, checksum.
 
 The file is a bbolt database: a sequence of pages, the first two of which point to a tree of buckets.
+A transaction writes to free pages, and then to one of those two. The next one may already reuse the pages
+that it has replaced. A read of a file that is in use therefore counts only if no transaction has ended.
 """
 
 from __future__ import annotations
@@ -8,15 +10,19 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import hashlib
+import io
 import json
 import os
 import struct
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import IO, BinaryIO
+from typing import IO, BinaryIO, NamedTuple, TypeVar
 
-from kubeboot import errors, protobuf
+from kubeboot import errors, protobuf, retries
 from kubeboot.kube.etcd.etcd_api import Member
+
+T = TypeVar("T")
 
 CHECKSUM_SIZE = 32
 """The size in bytes of the SHA-256 checksum at the end of a snapshot."""
@@ -29,8 +35,13 @@ _BLOCK_SIZE = 512
 _CHUNK_SIZE = 1 << 20
 _REVISION_SIZE = 17
 """The size in bytes of a revision. A revision that deletes its key has an extra tombstone byte."""
-_MAX_DEPTH = 64
+_MAX_DEPTH = 32
 """More levels than a tree of pages ever has."""
+_MAX_PAGES = 64
+"""More pages than the members, the revision or the version take. Each may cost a round trip."""
+_ATTEMPTS = 8
+_SECOND_LOOK = 0.25
+"""Seconds before damage is confirmed. A new member creates its buckets just after its log."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -63,6 +74,19 @@ class InvalidDatabase(ValueError):
     """The file is not an etcd database, or is truncated."""
 
 
+class BlankDatabase(InvalidDatabase):
+    """The file has no content, or lacks etcd's buckets. A member that fails to start leaves such a file."""
+
+
+class Unsettled(errors.KubebootError):
+    """Nothing is known about a database, because it could not be read within the limits."""
+
+    reason = "KB_ETCD_UNREAD"
+
+    def __init__(self, path: str, why: str = "etcd changed it during each attempt") -> None:
+        super().__init__(f"{path} could not be read: {why}", hint="run the same command again")
+
+
 def checksum_problem(path: str) -> str | None:
     """Verify the checksum at the end of a snapshot. Return the problem, or None if the file is complete."""
     size = Path(path).stat().st_size
@@ -81,41 +105,85 @@ def checksum_problem(path: str) -> str | None:
 
 
 def read(path: str) -> DatabaseInfo:
-    """Read a database that no etcd is using. Raise InvalidDatabase if the file is invalid."""
-    with _open(path) as database:
-        size = Path(path).stat().st_size
-        return DatabaseInfo(_revision(database), tuple(_members(database)), size - size % _BLOCK_SIZE)
+    """Read a database of this machine, which may be in use. Raise like `read_unchanged`."""
+
+    def parse(file: BinaryIO, name: str) -> DatabaseInfo:
+        with _parsing(name):
+            database, size = _Database(file), Path(path).stat().st_size
+            return DatabaseInfo(_revision(database), tuple(_members(database)), size - size % _BLOCK_SIZE)
+
+    return _read_local(path, parse)
 
 
 def read_revision(path: str) -> int:
     """Return a database's last revision. The file may be in use."""
-    with _open(path) as database:
-        return _revision(database)
+    return _read_local(path, revision_in)
+
+
+def read_unchanged(
+    path: str,
+    open_file: Callable[[], BinaryIO | None],
+    read_start: Callable[[int], bytes],
+    parse: Callable[[BinaryIO, str], T],
+    is_confirmed: Callable[[T], bool] = lambda _: False,
+) -> T:
+    """Parse a file until no transaction has ended meanwhile, or until other evidence confirms the result.
+
+    Raise InvalidDatabase only if an unchanged file fails twice in the same way, and otherwise Unsettled.
+    `read_start` returns so many bytes from the start of the file as it is now.
+    """
+    damage: tuple[_Meta | None, str] | None = None
+    for _ in range(_ATTEMPTS):
+        with open_file() or io.BytesIO() as file:
+            before = _find_meta(file)
+            try:
+                result: T | InvalidDatabase = parse(file, path)
+            except InvalidDatabase as error:
+                result = error
+        if not isinstance(result, InvalidDatabase) and is_confirmed(result):
+            return result
+        if not _is_unchanged(before, read_start):
+            continue
+        if not isinstance(result, InvalidDatabase):
+            return result
+        if damage == (before, str(result)):
+            raise result
+        damage = before, str(result)
+        retries.CLOCK.pause(_SECOND_LOOK, threading.Event())
+    raise Unsettled(path)
+
+
+def _is_unchanged(before: _Meta | None, read_start: Callable[[int], bytes]) -> bool:
+    return _find_meta(io.BytesIO(read_start(2 * (before.page_size if before else _PAGE_SIZES[-1])))) == before
+
+
+def _read_local(path: str, parse: Callable[[BinaryIO, str], T]) -> T:
+    return read_unchanged(path, lambda: Path(path).open("rb"), lambda size: _read_start(path, size), parse)
+
+
+def _read_start(path: str, size: int) -> bytes:
+    with Path(path).open("rb") as file:
+        return file.read(size)
 
 
 def read_cluster_version(file: BinaryIO, path: str) -> str:
     """Return the cluster version in a database, such as `3.7.0`. No older etcd may run on that data.
 
-    The result is empty if there is none. The file may be in use.
+    The result is empty if there is none.
     """
     with _parsing(path):
-        versions = (value for key, value in _Database(file).bucket(b"cluster") if key == b"clusterVersion")
+        bucket = _Database(file, path).bucket(b"cluster")
+        versions = (value for key, value in bucket if key == b"clusterVersion")
         return next(versions, b"").decode()
 
 
 def read_membership(file: BinaryIO, path: str) -> Membership:
-    """Return the members that a database knows. The file may be in use."""
+    """Return the members that a database knows."""
     with _parsing(path):
-        database = _Database(file)
+        database = _Database(file, path)
         indexes = (value for key, value in database.bucket(b"meta") if key == b"consistent_index")
         removed = frozenset(str(int(key, 16)) for key, _ in database.bucket(b"members_removed"))
         return Membership(int.from_bytes(next(indexes, b""), "big"), tuple(_members(database)), removed)
-
-
-@contextlib.contextmanager
-def _open(path: str) -> Iterator[_Database]:
-    with Path(path).open("rb") as file, _parsing(path):
-        yield _Database(file)
 
 
 @contextlib.contextmanager
@@ -131,13 +199,25 @@ def _parsing(path: str) -> Iterator[None]:
         MemoryError,
         OverflowError,
     ) as error:
-        raise InvalidDatabase(f"{path} is not an etcd database: {error}") from error
+        kind = BlankDatabase if isinstance(error, BlankDatabase) else InvalidDatabase
+        raise kind(f"{path} is not an etcd database: {error}") from error
 
 
 def read_values(path: str) -> Iterator[tuple[str, bytes]]:
-    """Yield each key with its last value, except for deleted keys."""
+    """Yield each key with its last value, except for deleted keys. Raise Unsettled if the file changes."""
     with Path(path).open("rb") as file:
-        yield from values_in(file, path, bool)
+        before = _find_meta(file)
+
+        def require_unchanged() -> None:
+            if not _is_unchanged(before, lambda size: _read_start(path, size)):
+                raise Unsettled(path, "etcd changed it meanwhile")
+
+        try:
+            yield from values_in(file, path, bool)
+        except InvalidDatabase:
+            require_unchanged()
+            raise
+        require_unchanged()
 
 
 def values_in(file: IO[bytes], name: str, is_wanted: Callable[[str], object]) -> Iterator[tuple[str, bytes]]:
@@ -155,7 +235,7 @@ def values_in(file: IO[bytes], name: str, is_wanted: Callable[[str], object]) ->
 def revision_in(file: IO[bytes], name: str) -> int:
     """Return the last revision of an open file."""
     with _parsing(name):
-        return _revision(_Database(file))
+        return _revision(_Database(file, name))
 
 
 def snapshot_error(path: str, why: str) -> errors.KubebootError:
@@ -170,45 +250,73 @@ def snapshot_error(path: str, why: str) -> errors.KubebootError:
 Element = tuple[bytes, bytes]
 
 
+class _Meta(NamedTuple):
+    """One of the first two pages. `pages` is the number of pages that are in use or free."""
+
+    transaction: int
+    page_size: int
+    root: int
+    pages: int
+
+
+def _find_meta(file: IO[bytes]) -> _Meta | None:
+    """Return the latest meta page that is intact. The first one says where the second one is."""
+    first = _read_meta(file, 0)
+    seconds = (_read_meta(file, size) for size in ((first.page_size,) if first else _PAGE_SIZES))
+    return max(filter(None, (first, *seconds)), default=None)
+
+
+def _read_meta(file: IO[bytes], offset: int) -> _Meta | None:
+    file.seek(offset)
+    data = file.read(_HEADER.size + _META.size + 8)[_HEADER.size :]
+    if len(data) < _META.size + 8:
+        return None
+    magic, _, size, _, root, _, _, pages, transaction = _META.unpack_from(data)
+    (checksum,) = struct.unpack_from("<Q", data, _META.size)
+    is_valid = magic == _MAGIC and checksum == _fnv1a(data[: _META.size])
+    return _Meta(transaction, size, root, pages) if is_valid else None
+
+
 class _Database:
-    """Pages and buckets of a bbolt file."""
+    """Pages and buckets of a bbolt file. With `limited_path`, at most _MAX_PAGES pages are read."""
 
-    def __init__(self, file: IO[bytes]) -> None:
-        self._file = file
-        metas = [meta for size in _PAGE_SIZES for meta in (self._read_meta(0), self._read_meta(size)) if meta]
-        if not metas:
-            raise ValueError("it has no valid first page")
-        _, self._page_size, self._root = max(metas)
-        self._pages = file.seek(0, os.SEEK_END) // max(self._page_size, 1) + 1
-
-    def _read_meta(self, offset: int) -> tuple[int, int, int] | None:
-        """Return the transaction, page size and root page of a meta page; None if it is damaged."""
-        data = self._read_at(offset + _HEADER.size, _META.size + 8)
-        if len(data) < _META.size + 8:
-            return None
-        magic, _, size, _, root, _, _, _, transaction = _META.unpack_from(data)
-        (checksum,) = struct.unpack_from("<Q", data, _META.size)
-        valid = magic == _MAGIC and checksum == _fnv1a(data[: _META.size])
-        return (transaction, size, root) if valid else None
+    def __init__(self, file: IO[bytes], limited_path: str = "") -> None:
+        self._file, self._limited_path, self._reads = file, limited_path, 0
+        meta, size = _find_meta(file), file.seek(0, os.SEEK_END)
+        if meta is None:
+            raise (ValueError if size else BlankDatabase)("it has no valid first page")
+        self._page_size, self._pages = meta.page_size, max(size // max(meta.page_size, 1) + 1, meta.pages)
+        self._root = self._read_page(meta.root)
+        # The file may have grown since its size was read.
+        if size < (end := meta.pages * meta.page_size) and not self._read_at(end - 1, 1):
+            raise ValueError("it is truncated")
 
     def _read_at(self, offset: int, size: int) -> bytes:
         self._file.seek(offset)
         return self._file.read(size)
 
     def _read_page(self, number: int) -> bytes:
+        self._reads += 1
+        if self._limited_path and self._reads > _MAX_PAGES:
+            raise Unsettled(self._limited_path, f"that takes more than {_MAX_PAGES} pages")
         offset = number * self._page_size
-        *_, overflow = _HEADER.unpack(self._read_at(offset, _HEADER.size))
+        if len(header := self._read_at(offset, _HEADER.size)) < _HEADER.size:
+            raise ValueError("it is truncated")
+        _, flags, _, overflow = _HEADER.unpack(header)
+        if flags not in (_BRANCH, _LEAF):
+            raise ValueError("a page is neither branch nor leaf")
         if overflow >= self._pages:
             raise ValueError("a page is larger than the file")
-        return self._read_at(offset, (overflow + 1) * self._page_size)
+        if len(page := self._read_at(offset, size := (overflow + 1) * self._page_size)) < size:
+            raise ValueError("it is truncated")
+        return page
 
     def bucket(self, name: bytes) -> Iterator[Element]:
         """Yield all keys and values of a bucket, in reverse order."""
-        value = next(
-            (value for key, value in self._elements(self._read_page(self._root)) if key == name), None
-        )
-        if value is None:
-            raise ValueError(f"it has no bucket {name.decode()}")
+        # A reused root page may lead to all of etcd's keys, which sort before the name of any bucket.
+        key, value = next((each for each in self._elements(self._root) if each[0] <= name), (b"", b""))
+        if key != name:
+            raise BlankDatabase(f"it has no bucket {name.decode()}")
         (root,) = struct.unpack_from("<Q", value)
         return self._elements(self._read_page(root) if root else value[16:])
 

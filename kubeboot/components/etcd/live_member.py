@@ -1,0 +1,77 @@
+"""Asks the etcd member that runs on a machine about itself.
+
+It needs no quorum for that. But it serves no client before it has once had one, and a learner lists no
+members. A member that does not answer is therefore not asked again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+from collections.abc import Callable
+from typing import TypeVar
+
+from kubeboot import unknown, waiting
+from kubeboot.components.control_plane.api_server_pause import static_pod_pids
+from kubeboot.components.etcd import local_member
+from kubeboot.host.api import HostView
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, Member
+from kubeboot.kube.etcd.etcd_client import ClientCredentials, MemberClient
+from kubeboot.kube.etcd.etcd_log import Ids
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import addresses
+
+T = TypeVar("T")
+
+_FILES = tuple(
+    f"{PKI_DIR}/etcd/{name}" for name in ("ca.crt", "healthcheck-client.crt", "healthcheck-client.key")
+)
+
+
+@dataclasses.dataclass(frozen=True)
+class Answer:
+    """A member's own state. `entry` is the last log entry that it has applied."""
+
+    ids: Ids
+    entry: int
+    revision: int
+    members: tuple[Member, ...]
+
+
+def first_reads(host: HostView) -> tuple[Callable[[], object], ...]:
+    """Return the reads of `connect`. They can share a round trip with others."""
+    files = (functools.partial(host.read, path) for path in _FILES)
+    return *files, host.processes, lambda: local_member.find_member(host)
+
+
+def connect(host: HostView) -> MemberClient | None:
+    """Return a client, or None if no member runs or its certificates are missing."""
+    member = local_member.find_member(host)
+    if member is None or not static_pod_pids(host, {local_member.ETCD}):
+        return None
+    files = [data for data in map(host.read, _FILES) if data]
+    url = addresses.url(addresses.loopback(member.address), CLIENT_PORT)
+    return MemberClient(ClientCredentials(*files), url, host.dial) if len(files) == len(_FILES) else None
+
+
+def ask(client: MemberClient | None, question: Callable[[MemberClient], T]) -> T | None:
+    """Return the member's answer, or None if it gives none. The client is closed afterwards."""
+    if client is None:
+        return None
+    with contextlib.closing(client), waiting.probing():
+        answer = unknown.attempt(lambda: question(client))
+    return None if isinstance(answer, unknown.Unknown) else answer
+
+
+def read_state(client: MemberClient) -> Answer:
+    """The status comes first, so that the members are at least as new as the entry."""
+    status = client.look("/v3/maintenance/status", {})
+    listed = client.look("/v3/cluster/member/list", {"linearizable": False}).get("members", ())
+    header = status.get("header") or {}
+    return Answer(
+        Ids(str(header.get("member_id", "")), str(header.get("cluster_id", ""))),
+        int(status.get("raftAppliedIndex", 0)),
+        int(header.get("revision", 0)),
+        tuple(Member.from_json(str(each["ID"]), each) for each in listed),
+    )
