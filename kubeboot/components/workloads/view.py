@@ -293,6 +293,10 @@ class ClusterView:
         if old and new and old.generation != new.generation:
             self._resized[new.workload] = waiting.CLOCK.now()
 
+    def budgets_in(self, namespace: str) -> Sequence[Budget]:
+        """Return the budgets of a namespace."""
+        return list(self._budgets_in[namespace].values()) if self._read(self._budgets) else ()
+
     def budget_of(self, pods: Sequence[Replica]) -> Budget | None:
         """Return the budget that covers all these pods of one workload, if there is one."""
         near = self._budgets_in[pods[0].namespace].values() if pods and self._read(self._budgets) else ()
