@@ -84,6 +84,34 @@ def test_an_adopted_member_waits_for_its_log() -> None:
     assert not boots_with_etcd(cluster["cp-1"], lost=DEFAULT)
 
 
+def test_two_members_without_their_logs_found_no_cluster() -> None:
+    cluster = created(STACKED)
+    assert not any(boots_with_etcd(cluster[name], lost=DEFAULT) for name in ("cp-1", "cp-2"))
+    assert cluster.run("up --yes").last["reason"] != "KB_ETCD_DISPUTED"
+
+
+def test_a_first_member_that_joins_again_founds_no_cluster_in_between() -> None:
+    cluster = created(STACKED)
+    assert not boots_with_etcd(cluster["cp-1"], lost="/var/lib/etcd/member")
+    cluster.run("up --yes", listen=at("etcd/manifest", kill))
+    assert cluster["cp-1"].stat(f"/var/lib/etcd/{data.MARKER}") and not boots_with_etcd(cluster["cp-1"])
+    cluster.run("up --yes").require_success()
+    assert len({each.store for each in cluster.centre.running(Etcd)}) == 1
+
+
+@pytest.mark.parametrize("origin", ["dedicated", long("snapshot"), long("backup")])
+def test_no_first_member_starts_without_its_log(origin: str) -> None:
+    cluster, name = (created("cp-1 e-1"), "e-1") if origin == "dedicated" else (created(SMALL), "cp-1")
+    if origin == "snapshot":
+        for line in ("save saved.db", "restore saved.db --yes"):
+            cluster.run_on(name, f"etcd snapshot {line}").require_success()
+    if origin == "backup":
+        cluster.run(f"backup create ./a.backup {PASSPHRASE}").require_success()
+        cluster.centre.install(name)
+        cluster.run(f"restore ./a.backup {PASSPHRASE} --yes").require_success()
+    assert not boots_with_etcd(cluster[name], lost=DEFAULT)
+
+
 def test_a_lost_link_does_not_let_etcd_start_without_its_log() -> None:
     cluster = created(SMALL)
     cluster["cp-1"].remove(data.LINK)

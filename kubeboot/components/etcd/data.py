@@ -17,11 +17,11 @@ import functools
 import posixpath
 from collections.abc import Iterable, Sequence
 
-from kubeboot import render
+from kubeboot import errors, render
 from kubeboot.components.etcd import local_member, stored_members
 from kubeboot.components.etcd.local_member import SEPARATE_LOG
 from kubeboot.config.node import NodeSettings
-from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View, recast
 from kubeboot.engine.undo import RemovePath, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
@@ -51,6 +51,7 @@ _DATA_CHECK = NodeService(
     trigger_step="etcd/data-path",
     start_step=WATCHED,
 )
+_TITLE = "Guard etcd against starting without its data"
 _TEXT = b"kubeboot starts etcd only where this file lies beside its data.\n"
 _RESTORE = (
     "if the data is lost, `kubeboot up` copies it from the other etcd members; if there are none, run "
@@ -258,14 +259,43 @@ class MarkData(Step):
         return self.data_dir.rstrip("/")
 
     def _place(self, host: HostView) -> str:
-        log_dir = local_member.find_log_directory(host, self._directory)
-        return log_dir if local_member.list_files(host, log_dir) else self._directory
+        has_log = self._has_log(host)
+        return local_member.find_log_directory(host, self._directory) if has_log else self._directory
+
+    def _has_log(self, host: HostView) -> bool:
+        return bool(local_member.list_raft_files(host, self._directory, "wal"))
 
     def _is_separate(self, place: str) -> bool:
         return place not in (self._directory, local_member.default_log_directory(self._directory))
 
     def _record(self, log_dir: str) -> bytes:
         return local_member.encode_separate_log(self._directory, log_dir)
+
+
+class MarkForJoining(MarkData):
+    """Lets a member start without data. The manifest of a first member would found a cluster, so it goes."""
+
+    def apply(self, target: Target, values: Values) -> None:
+        path = local_member.manifest_path(local_member.ETCD)
+        flags = local_member.manifest_flags(target.host.read(path))
+        if flags and flags.get("initial-cluster-state") != "existing" and not self._has_log(target.host):
+            target.host.remove(path)
+        super().apply(target, values)
+
+
+class MarkRepairedData(MarkData):
+    """Lets etcd start with the data of a repair, but not without its log. `way_out` abandons the repair."""
+
+    way_out: str
+
+    def apply(self, target: Target, values: Values) -> None:
+        if not self._has_log(target.host):
+            raise errors.KubebootError(
+                f"the etcd data in {self._directory} has no write-ahead log, so etcd would start empty",
+                hint=f"run `sudo kubeboot {self.way_out}` on {target.host.name}",
+                reason=MissingData.reason,
+            )
+        super().apply(target, values)
 
 
 class WatchData(units.EnsureActive):
@@ -285,10 +315,22 @@ def mark_step(host: str, data_dir: str, requires: Iterable[StepRef], step_id: st
     """Return the step that allows etcd to start with the contents of `data_dir`."""
     return MarkData(
         id=step_id,
-        title="Guard etcd against starting without its data",
+        title=_TITLE,
         on=host,
         requires=frozenset(requires),
         data_dir=data_dir,
+    )
+
+
+def joining_step(host: str, data_dir: str, requires: Iterable[StepRef]) -> Step:
+    """Like `mark_step`, for a member that gets its data from the others."""
+    return recast(mark_step(host, data_dir, requires), MarkForJoining)
+
+
+def repair_step(host: str, data_dir: str, requires: StepRef, step_id: str, way_out: str) -> Step:
+    """Like `mark_step`, for a recovery or restore."""
+    return MarkRepairedData(
+        id=step_id, title=_TITLE, on=host, requires=frozenset({requires}), data_dir=data_dir, way_out=way_out
     )
 
 
