@@ -18,6 +18,8 @@ from kubeboot.components.etcd import (
     member_wait,
     recovery,
     repair,
+    repair_stage,
+    repair_undo,
     snapshots,
     stacked_etcd,
     withdrawals,
@@ -127,6 +129,17 @@ class RestoredControlPlane:
     others: frozenset[str] = frozenset()
 
 
+@dataclasses.dataclass(frozen=True)
+class Progress:
+    """A repair has passed its point of no return, or else its `guard` is checked just before that point."""
+
+    is_final: bool = False
+    guard: repair.Guard | None = None
+
+
+_BEGINNING = Progress()
+
+
 def plan_restore(
     host: str,
     member: LocalMember,
@@ -138,6 +151,7 @@ def plan_restore(
     nodes: Mapping[str, bytes | None] = MappingProxyType({}),
     withdrawn: Withdrawals | None = None,
     control_plane: RestoredControlPlane | None = None,
+    progress: Progress = _BEGINNING,
 ) -> Plan:
     """Plan all phases of `kubeboot etcd snapshot restore`, in order.
 
@@ -145,10 +159,11 @@ def plan_restore(
     lacks (`components.etcd.nodes`).
     """
     tool = EtcdRestore(member.image, member.name, member.peer_url, token, revision_bump)
-    etcd_step, *control_plane_steps = _start(host, member, note, "restore/data-marker")
+    etcd_step, *control_plane_steps = _start(host, member, note, "restore/data-marker", progress)
     encryption, kept_nodes = _encryption(host, control_plane), _kept_nodes(host, nodes, etcd_step.id)
     withdrawn = withdrawn or Withdrawals()
-    repeated = withdrawals.steps(host, withdrawn, {etcd_step.id}, PARKED_MANIFESTS)
+    started = {step.id for step in (etcd_step, *encryption)}
+    repeated = withdrawals.steps(host, withdrawn, started, PARKED_MANIFESTS)
     before = frozenset(step.id for step in (*encryption, *kept_nodes, *repeated))
     steps: tuple[Step, ...] = (
         repair.PrepareData(
@@ -160,14 +175,16 @@ def plan_restore(
             requires=frozenset({f"{host}:restore/prepared"}), member=member.name, had_leader=has_leader,
         ),
         _record_repair(host, note, f"{CLUSTER}:restore/others"),
-        *_stop(host, member, note),
+        *_stop(host, member, note, progress),
         repair.RestoreData(
             id="restore/data", title="Restore the etcd data from the snapshot", on=host,
             requires=frozenset({"restore/stopped"}), data_dir=member.data_dir, note=note,
         ),
-        data.mark_step(host, member.data_dir, {"restore/data"}, "restore/data-marker"),
-        *encryption,
+        data.repair_step(
+            host, member.data_dir, "restore/data", "restore/data-marker", "etcd snapshot restore --undo"
+        ),
         etcd_step,
+        *encryption,
         *kept_nodes,
         *repeated,
         *(dataclasses.replace(step, requires=step.requires | before) for step in control_plane_steps),
@@ -177,7 +194,7 @@ def plan_restore(
         dataclasses.replace(step, after=step.after | {f"{host}:{each.id}" for each in group})
         for step in _join_cluster(host, member, control_plane)
     )
-    steps = (*_with_cleanup(host, note, steps, *kept_nodes), *group, *joining)
+    steps = (*_with_cleanup(host, note.verb, steps, *kept_nodes), *group, *joining)
     title = f"{host}: restore etcd from {note.source}"
     return Plan("etcd-snapshot-restore", title, steps, {host: _role(member)})
 
@@ -207,7 +224,7 @@ def _encryption(host: str, control_plane: RestoredControlPlane | None) -> tuple[
         id="restore/encryption",
         title="Add the key of the snapshot's Secrets to encryption.yaml",
         on=host,
-        requires=frozenset({"restore/stopped"}),
+        requires=frozenset({"restore/etcd"}),
         subject=rotation_steps.ENCRYPTION,
         use=Secret(control_plane.encryption),
     )
@@ -254,6 +271,7 @@ def plan_recovery(
     lost: tuple[str, ...],
     authority: bytes = b"",
     former_address: str | None = None,
+    progress: Progress = _BEGINNING,
 ) -> Plan:
     """Plan all phases of `kubeboot etcd recover`, in order.
 
@@ -263,14 +281,22 @@ def plan_recovery(
     moved = (former_address, member.address) if former_address else None
     steps: tuple[Step, ...] = (
         _record_repair(host, note),
-        *_stop(host, member, note, moved),
+        *_stop(host, member, note, progress, moved),
         *recovery.steps(host, member, note),
-        *_start(host, member, note, recovery.DONE),
+        *_start(host, member, note, recovery.DONE, progress),
         *(_move_endpoint(host, member, lost, authority) if member.control_plane else ()),
     )  # fmt: skip
     title = f"{host}: recover etcd with this machine as its only member"
-    steps = (*_with_cleanup(host, note, steps), *_admin_group(host, member, note))
+    steps = (*_with_cleanup(host, note.verb, steps), *_admin_group(host, member, note))
     return Plan("etcd-recover", title, steps, {host: _role(member)})
+
+
+def plan_undo(host: str, member: LocalMember, note: Note, *, stops: bool) -> Plan:
+    """Plan to abandon a repair. It `stops` etcd, if that may run with other data than before."""
+    begun = _record(host, note, "undo/begun", "Record the undo", repair_stage.UNDOING_FILE)
+    steps = (begun, *repair_undo.steps(host, member, note, begun.id, stops=stops))
+    title = f"{host}: put the etcd member back as it was before the repair"
+    return Plan("etcd-repair-undo", title, _with_cleanup(host, "undo", steps), {host: _role(member)})
 
 
 def _role(member: LocalMember) -> str:
@@ -293,43 +319,52 @@ def _move_endpoint(
 
 
 def _record_repair(host: str, note: Note, *requires: str) -> Step:
+    title = "Record the repair, so that it can be resumed"
+    return _record(host, note, f"{note.verb}/note", title, NOTE_FILE, *requires)
+
+
+def _record(host: str, note: Note, step_id: str, title: str, path: str, *requires: str) -> Step:
     return files.EnsureFile(
-        id=f"{note.verb}/note",
-        title="Record the repair, so that it can be resumed",
+        id=step_id,
+        title=title,
         on=host,
         requires=frozenset(requires),
-        path=NOTE_FILE,
+        path=path,
         data=note.encode(),
         mode=0o600,
     )
 
 
 def _stop(
-    host: str, member: LocalMember, note: Note, moved: tuple[str, str] | None = None
+    host: str, member: LocalMember, note: Note, progress: Progress, moved: tuple[str, str] | None = None
 ) -> tuple[Step, ...]:
     """A stopped kubelet is started only once it has no manifests, and so cannot start the old member."""
+    noted, title = f"{note.verb}/note", "Record that the repair can no longer be abandoned"
+    final = _record(host, note, f"{note.verb}/final", title, repair_stage.FINAL_FILE, noted)
     stop = repair.StopStaticPods(
         id=f"{note.verb}/stopped",
         title="Stop the local control plane" if member.control_plane else "Stop the local etcd member",
         on=host,
-        requires=frozenset({f"{note.verb}/note"}),
+        requires=frozenset({final.id if progress.is_final else noted}),
         settle=repair.PodsEnded(),
         cost=10.0,
         moved=moved,
     )
-    title, stopped = "Start the kubelet", frozenset({stop.id})
-    return stop, api_server_pause.StartKubelet(
-        id=f"{note.verb}/kubelet", title=title, on=host, requires=stopped
+    kubelet = api_server_pause.StartKubelet(
+        id=f"{note.verb}/kubelet", title="Start the kubelet", on=host, requires=frozenset({stop.id})
     )
+    return (final, stop, kubelet) if progress.is_final else (stop, kubelet)
 
 
-def _start(host: str, member: LocalMember, note: Note, requires: str) -> tuple[Step, ...]:
-    etcd = repair.StartStaticPods(
+def _start(host: str, member: LocalMember, note: Note, requires: str, progress: Progress) -> tuple[Step, ...]:
+    etcd = repair.ServeNewData(
         id=f"{note.verb}/etcd",
         title="Start etcd",
         on=host,
         requires=frozenset({requires, f"{note.verb}/kubelet"}),
         names=(ETCD,),
+        note=note,
+        guard=progress.guard,
         settle=repair.SingleMember(host, member.name),
         cost=5.0,
     )
@@ -347,10 +382,10 @@ def _start(host: str, member: LocalMember, note: Note, requires: str) -> tuple[S
     return (etcd, control_plane_steps)
 
 
-def _with_cleanup(host: str, note: Note, steps: tuple[Step, ...], *also: Step) -> tuple[Step, ...]:
+def _with_cleanup(host: str, verb: str, steps: tuple[Step, ...], *also: Step) -> tuple[Step, ...]:
     """Append a final step that removes the record of this repair."""
     finished = cleanup.EnsureAbsent(
-        id=f"{note.verb}/finished",
+        id=f"{verb}/finished",
         title="Remove the record of the repair",
         on=host,
         requires=frozenset(f"{step.on}:{step.id}" for step in (steps[-1], *also)),

@@ -143,7 +143,7 @@ def probe(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagnosi
     """Like `examine`, but leave the diagnosis to be completed by the caller."""
     repair = None
     with contextlib.suppress(CommandFailed):  # Only root can read the records.
-        repair = unfinished_repair.find(access.host)
+        repair = unfinished_repair.examine(access.host)
     if repair is None:
         return _examine(spec, kubeconfig, access)
     others = Diagnosis((), 1, (access.host.name,))

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
+import functools
+import shlex
 from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
@@ -11,11 +14,14 @@ from typing import Any
 from kubeboot import errors, retries, unknown, waiting
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_KUBECONFIGS
-from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
+from kubeboot.components.etcd import data, etcd_machine, external_etcd, local_member, repair_stage
 from kubeboot.components.etcd.local_member import LocalMember, Note
+from kubeboot.components.etcd.repair_stage import Stage
 from kubeboot.components.load_balancer import haproxy
+from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
+from kubeboot.host.open_file import open_file
 from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.kube.etcd import etcd_snapshot, stored_objects
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Member, knows_leader
@@ -28,6 +34,10 @@ from kubeboot.unknown import Unknown
 
 OTHERS_ETCD = (
     "for an etcd that is not managed by kubeboot, follow https://etcd.io/docs/latest/op-guide/recovery/"
+)
+ANSWERS_HINT = (
+    "run `kubeboot up`, which starts the members that have the data; to drop the data of the machines that "
+    "respond, switch them off, and repeat this command"
 )
 _DIAL_TIMEOUT = 2.0
 _CONFIRMATION = 5.0
@@ -136,6 +146,8 @@ def other_members(host: HostView, own_member: LocalMember, members: Iterable[Mem
 
 def answering_machines(host: HostView, others: Mapping[str, str]) -> str:
     """List the machines in `others` that accept connections on etcd's ports; empty if none does."""
+    if not others:
+        return ""
 
     def probe() -> str | waiting.NotYet:
         names = (f"{name} ({address})" for address, name in others.items() if _listens(host, address))
@@ -177,31 +189,109 @@ def after_election(read_status: Callable[[], Mapping[str, Any]], seconds: float)
     return first if isinstance(later, waiting.Expired) else later
 
 
-def resumed_repair(host: HostView, verb: str, source: str = "") -> Note | None:
-    """Return the record of an unfinished run of this repair. Raise Occupied if another one is unfinished."""
-    note = local_member.read_note(host)
-    if note is not None and (note.verb, note.source) != (verb, source):
-        raise _unfinished(host, note)
-    return note
+class RepairUnfinished(errors.Occupied):
+    """The refusal of a command while `repair` is unfinished."""
+
+    repair: Unfinished
+
+
+@dataclasses.dataclass(frozen=True)
+class Unfinished:
+    """An unfinished repair, and the ways out of it."""
+
+    machine: str
+    note: Note
+    stage: Stage
+
+    @property
+    def undo(self) -> str:
+        """The advice to abandon the repair."""
+        command = "recover" if self.note.verb == "recover" else "snapshot restore"
+        return f"run `sudo kubeboot etcd {command} --undo` on {self.machine}"
+
+    @property
+    def _command(self) -> str:
+        source = shlex.quote(self.note.source)
+        return "kubeboot etcd " + ("recover" if self.note.verb == "recover" else f"snapshot restore {source}")
+
+    def refusal(self, detail: str = "", returned: str = "") -> RepairUnfinished:
+        """Return the error for other commands. `returned` lists the other members that run again."""
+        finish = f"run `sudo {self._command} --yes` on {self.machine}"
+        if self.stage is Stage.FINAL:
+            hint = f"to finish it, {finish}"
+            if returned:
+                hint += f"; that leaves {returned} running, and `kubeboot up` then asks which data to use"
+        elif self.stage is Stage.UNDOING:
+            hint = f"to finish abandoning it, {self.undo}"
+        elif returned:
+            hint = f"to abandon it, so that their data stays in use, {self.undo}"
+        else:
+            hint = f"to finish it, {finish}; if that is impossible, or not wanted, {self.undo} to abandon it"
+        detail += f"; etcd runs again on {returned}" if returned else ""
+        message = f"`{self._command}` was started on this machine and did not finish{detail}"
+        error = RepairUnfinished(message, hint=hint, reason="KB_ETCD_REPAIR", host=self.machine)
+        error.repair = self
+        return error
+
+
+def describe_repair(host: HostView, note: Note) -> Unfinished:
+    """Return how far this machine's repair has come."""
+    return Unfinished(host.name, note, repair_stage.read(host, note))
+
+
+def resumed_repair(host: HostView, verb: str, source: str = "") -> Unfinished | None:
+    """Return an unfinished run of this repair. Raise Occupied for another one, or one that is abandoned."""
+    if (note := local_member.read_note(host)) is None:
+        return None
+    found = describe_repair(host, note)
+    if (note.verb, note.source) != (verb, source) or found.stage is Stage.UNDOING:
+        raise found.refusal()
+    return found
 
 
 def require_no_repair(host: HostView) -> None:
-    """Raise Occupied if a repair is unfinished on this machine."""
-    if (note := local_member.read_note(host)) is not None:
-        raise _unfinished(host, note)
+    """Raise Occupied if a repair is unfinished on this machine. The advice depends on the other members."""
+    if (note := local_member.read_note(host)) is None:
+        return
+    member, others = local_member.find_member(host), {}
+    if member and len(former := former_members(host, member, note)) != 1:
+        others = other_members(host, member, former)
+    returned = (name for address, name in others.items() if _listens(host, address))
+    raise describe_repair(host, note).refusal(returned=", ".join(sorted(returned)))
 
 
-def _unfinished(host: HostView, note: Note) -> errors.Occupied:
-    command = "recover" if note.verb == "recover" else f"snapshot restore {note.source}"
-    return errors.Occupied(
-        f"`kubeboot etcd {command}` was started on this machine and did not finish",
-        hint=f"finish it with `sudo kubeboot etcd {command} --yes`",
-        reason="KB_ETCD_REPAIR",
-        host=host.name,
-    )
+def former_members(host: HostView, member: LocalMember, note: Note) -> tuple[Member, ...]:
+    """Return the members in the data from before an unfinished repair; none if that cannot be read."""
+    path = note.kept_database if host.stat(note.kept) else member.database
+    if note.had_data and (file := open_file(host, path)):
+        with contextlib.suppress(etcd_snapshot.InvalidDatabase):
+            return etcd_snapshot.read_membership(file, path).members
+    return ()
+
+
+def guard(note: Note, others: Mapping[str, str]) -> Callable[[HostView], None]:
+    """Return the check that a repair which has begun drops no member that has returned."""
+    return functools.partial(_require_silence, note, others)
+
+
+def _require_silence(note: Note, others: Mapping[str, str], host: HostView) -> None:
+    if names := answering_machines(host, others):
+        raise errors.Occupied(
+            f"etcd runs again on {names}, and may have newer data, so the repair is not continued",
+            hint=f"{Unfinished(host.name, note, Stage.REVERSIBLE).undo} to abandon it",
+            reason="KB_ETCD_ANSWERS",
+        )
+
+
+def warn_of_returned(host: HostView, others: Mapping[str, str], emit: Emit) -> None:
+    """Say if dropped members run. A repair that has passed its point of no return leaves them alone."""
+    if names := answering_machines(host, others):
+        text = f"etcd runs again on {names}, with data that this machine lacks and does not touch"
+        emit(Notice("warning", f"{text}; run `kubeboot up`, which says how to keep either side"))
 
 
 def new_repair_note(host: HostView, verb: str, source: str, member: LocalMember) -> Note:
     """Return the record of a new repair. The old data is kept in a directory with a timestamp."""
     backup = f"{member.data_dir}/before-{verb}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
-    return Note(verb, source, backup, host.stat(f"{member.data_dir}/member") is not None)
+    had_data = host.stat(f"{member.data_dir}/member") is not None
+    return Note(verb, source, backup, had_data, had_data and data.find_missing(host) is not None)

@@ -9,8 +9,9 @@ from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdRepairResult
 from kubeboot.actions.removal import leave_cluster
 from kubeboot.components.cluster import foreign_cluster
-from kubeboot.components.etcd import data
+from kubeboot.components.etcd import data, repair_stage
 from kubeboot.components.etcd.local_member import LocalMember
+from kubeboot.components.etcd.repair_stage import Stage
 from kubeboot.engine.events import Emit
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
@@ -32,14 +33,23 @@ def recover(emit: Emit, *, dry: bool) -> EtcdRepairResult:
     api = local.local_api(host, member)
     etcd = local.connect(host, api)
     unfinished = local.resumed_repair(host, RECOVER)
-    others = local.other_members(host, member, local.known_members(member, etcd))
+    former = local.former_members(host, member, unfinished.note) if unfinished else ()
+    others = local.other_members(host, member, former or local.known_members(member, etcd))
+    record = unfinished.note if unfinished else local.new_repair_note(host, RECOVER, "", member)
+    is_final, guard = bool(unfinished and unfinished.stage is Stage.FINAL), local.guard(record, others)
     if unfinished is None:
         _require_lost_quorum(host, member, etcd, others)
-    record = unfinished or local.new_repair_note(host, RECOVER, "", member)
+    elif is_final:
+        local.warn_of_returned(host, others, emit)
+    else:
+        guard(host)
+        if not repair_stage.has_replaced_data(host, record, member):  # Otherwise the steps check it.
+            _require_data(host, member, unfinished.undo)
+    progress = etcd_plans.Progress(is_final, None if is_final else guard)
     authority = cluster_access.read_shared_files(host).get("ca.crt", b"")
     lost_addresses = (*others, *filter(None, (former_address,)))
     name = leave_cluster.node_name(host)  # The logs of static pods are found by the Node's name.
-    plan = etcd_plans.plan_recovery(name, member, record, lost_addresses, authority, former_address)
+    plan = etcd_plans.plan_recovery(name, member, record, lost_addresses, authority, former_address, progress)
     if dry:
         dry_run(plan, name, host, api or NoApi(), emit, cluster=ClusterAccess(api, etcd))
         return EtcdRepairResult(0, 0, 0.0, "", tuple(others.values()))
@@ -59,15 +69,20 @@ def _at_current_address(host: HostView, member: LocalMember) -> tuple[LocalMembe
     return member.at(current), member.address
 
 
-def _require_lost_quorum(host: HostView, member: LocalMember, etcd: Client, others: dict[str, str]) -> None:
+def _require_data(host: HostView, member: LocalMember, way_out: str = "") -> None:
     if host.stat(f"{member.data_dir}/member") is None:
         raise errors.PreflightFailed(
             f"there is no etcd data in {member.data_dir}",
-            hint="run this on another control plane, or restore: `kubeboot etcd snapshot restore FILE`",
+            hint=way_out
+            or "run this on another control plane, or restore: `kubeboot etcd snapshot restore FILE`",
             reason="KB_NO_ETCD",
         )
     if missing := data.find_missing(host):
-        raise errors.PreflightFailed(missing.message, hint=missing.hint, reason=missing.reason)
+        raise errors.PreflightFailed(missing.message, hint=way_out or missing.hint, reason=missing.reason)
+
+
+def _require_lost_quorum(host: HostView, member: LocalMember, etcd: Client, others: dict[str, str]) -> None:
+    _require_data(host, member)
     command = "node remove" if member.control_plane else "etcd remove"
     if local.has_leader(etcd, member) is True:
         raise errors.Occupied(
@@ -78,7 +93,7 @@ def _require_lost_quorum(host: HostView, member: LocalMember, etcd: Client, othe
     if names := local.answering_machines(host, others):
         raise errors.Occupied(
             f"{names} responds on the etcd ports, so etcd may still regain quorum",
-            hint="repair that machine; to abandon it, run `sudo kubeboot reset --force` there, or stop it",
+            hint=local.ANSWERS_HINT,
             reason="KB_ETCD_ANSWERS",
         )
     if not others:

@@ -26,6 +26,7 @@ from kubeboot.components.credentials import admin_group
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.components.etcd import local_member, nodes, repair
 from kubeboot.components.etcd.local_member import LocalMember, Note
+from kubeboot.components.etcd.repair_stage import Stage
 from kubeboot.components.etcd.withdrawals import Withdrawals
 from kubeboot.components.rotation.rotation_steps import ENCRYPTION, Use, current_pair
 from kubeboot.components.runtime.external_runtime import advice
@@ -78,6 +79,10 @@ class _Situation:
     """The same for the members in the snapshot."""
     is_new: bool
     """Whether this machine was not a member of the snapshot's cluster."""
+    is_final: bool
+    """Whether an unfinished restore has passed its point of no return."""
+    dropped: dict[str, str]
+    """The other members that were not removed first, and so could continue with the old data."""
 
 
 def restore(path: str, emit: Emit, *, dry: bool) -> EtcdRepairResult:
@@ -95,6 +100,8 @@ def restore(path: str, emit: Emit, *, dry: bool) -> EtcdRepairResult:
     compared = _compare(host, found)
     plan = _plan(host, name, found, record, control_plane, revocations.find(compared))
     undone = _warn_of_losses(found, compared, access.etcd, emit)
+    if found.is_final:
+        local.warn_of_returned(host, found.dropped, emit)
     api = access.api
     if dry:
         dry_run(plan, name, host, api or NoApi(), emit, cluster=access)
@@ -130,21 +137,28 @@ def _read_situation(host: HostView, path: str) -> tuple[_Situation, ClusterAcces
     member = _find_member(host)
     api = local.local_api(host, member)
     etcd = local.connect(host, api)
-    unfinished = local.resumed_repair(host, RESTORE, path)
+    resumed = local.resumed_repair(host, RESTORE, path)
+    unfinished, is_final = (resumed.note, resumed.stage is Stage.FINAL) if resumed else (None, False)
     has_leader = local.has_leader(etcd, member) is True
     current = local.read_cluster(member, etcd if has_leader else None, unfinished, stored.prefix)
     formats.of_cluster(current.annotations).known()
     require_same_cluster(host, stored, current)
-    others = local.other_members(host, member, local.known_members(member, etcd))
+    former = local.former_members(host, member, unfinished) if unfinished else ()
+    others = local.other_members(host, member, former or local.known_members(member, etcd))
     _require_image(host, member)
-    if unfinished is None and not has_leader:
-        require_silent_members(host, others)
+    # With a leader, the other members are removed before the restore is recorded.
+    dropped = {} if (len(former) == 1 if unfinished else has_leader) else others
+    if unfinished is None:
+        require_silent_members(host, dropped)
+    elif not is_final:
+        local.guard(unfinished, dropped)(host)
     found = _Situation(
         path, snapshot, stored, current, member, has_leader, unfinished,
         revision=local.last_revision(member, unfinished),
         others=others,
         former=local.other_members(host, member, members),
         is_new=bool(members) and not _was_member(host, members, member),
+        is_final=is_final, dropped=dropped,
     )  # fmt: skip
     return found, ClusterAccess(api, etcd)
 
@@ -160,8 +174,10 @@ def _plan(
     """`name` is that of the machine's Node, because the steps that register the Node are on that name."""
     bump = repair.revision_bump(found.snapshot.revision, found.revision, time.time())
     token = f"kubeboot-{found.snapshot.sha256[:16]}-{bump}"  # etcd derives the new IDs from it.
+    guard = None if found.is_final else local.guard(record, found.dropped)
     plan = etcd_plans.plan_restore(
-        name, found.member, record, token, has_leader=found.has_leader,
+        name, found.member, record, token, has_leader=found.has_leader and found.unfinished is None,
+        progress=etcd_plans.Progress(found.is_final, guard),
         revision_bump=bump, nodes=nodes.kept_nodes(found.current, found.stored),
         withdrawn=withdrawn, control_plane=control_plane,
     )  # fmt: skip
@@ -290,7 +306,7 @@ def require_silent_members(host: HostView, others: dict[str, str]) -> None:
     if names := local.answering_machines(host, others):
         raise errors.Occupied(
             f"the local etcd member has no leader, and {names} is still running and would keep the old data",
-            hint="run `sudo kubeboot reset --force` on that machine first, then repeat the restore",
+            hint=local.ANSWERS_HINT,
             reason="KB_ETCD_ANSWERS",
         )
 

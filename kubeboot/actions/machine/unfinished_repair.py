@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Iterable
 
 from kubeboot import errors
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.components.cluster import cluster_description, drill_machine, identity
 from kubeboot.components.control_plane import control_plane_pods
-from kubeboot.components.etcd import etcd_machine, stacked_etcd
+from kubeboot.components.etcd import etcd_machine, local_member, stacked_etcd
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -20,9 +21,26 @@ def find(host: HostView) -> errors.Occupied | None:
     return next(filter(None, batch_reads.read_together(reads)), None)
 
 
+def examine(host: HostView) -> errors.Occupied | None:
+    """Like `find`, but ask from this machine whether the other etcd members have returned."""
+    try:
+        if found := find(host):
+            etcd_local.require_no_repair(host)
+    except etcd_local.RepairUnfinished as error:
+        return error
+    return found
+
+
+def with_returned(error: errors.Occupied, names: Iterable[str]) -> errors.Occupied:
+    """Return a result of `find` with the advice for the case that etcd runs on these other machines."""
+    if isinstance(error, etcd_local.RepairUnfinished):
+        return error.repair.refusal(returned=", ".join(names))
+    return error
+
+
 def require_none(host: HostView) -> None:
     """Raise Occupied if a repair or restore is unfinished on this machine."""
-    if error := find(host):
+    if error := examine(host):
         raise error
 
 
@@ -32,11 +50,8 @@ def holds_manifests(error: errors.Occupied) -> bool:
 
 
 def _find_repair(host: HostView) -> errors.Occupied | None:
-    try:
-        etcd_local.require_no_repair(host)
-    except errors.Occupied as error:
-        return error
-    return None
+    note = local_member.read_note(host)
+    return etcd_local.describe_repair(host, note).refusal() if note else None
 
 
 def _find_restore(host: HostView) -> errors.Occupied | None:

@@ -31,6 +31,9 @@ _MEMBER_COMMANDS = {
 }
 
 _yes_option = click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
+_undo_option = click.option(
+    "--undo", is_flag=True, help="abandon an interrupted run; possible until etcd has served the new data"
+)
 
 
 @click.group(
@@ -156,13 +159,18 @@ def snapshot_status(ctx: click.Context, file: str) -> int:
         "sudo kubeboot etcd snapshot restore latest  # or a name from `snapshot list`",
     ),
 )
-@click.argument("file", metavar="FILE")
+@click.argument("file", metavar="FILE", required=False)
 @_yes_option
+@_undo_option
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
-def restore(ctx: click.Context, /, file: str, yes: bool, dry_run: bool, **_: float) -> int:
+def restore(ctx: click.Context, /, file: str | None, yes: bool, undo: bool, dry_run: bool, **_: float) -> int:
     """Print the plan, ask for confirmation, restore, and print what to do on the other machines."""
+    if undo:
+        return _undo(ctx, "restore", dry_run=dry_run)
+    if file is None:
+        raise click.MissingParameter(ctx=ctx, param_hint="'FILE'", param_type="argument")
     from kubeboot.actions.etcd import restore as etcd_restore
 
     if not (dry_run or yes):
@@ -181,11 +189,14 @@ def restore(ctx: click.Context, /, file: str, yes: bool, dry_run: bool, **_: flo
     examples=("sudo kubeboot etcd recover --dry-run", "sudo kubeboot etcd recover"),
 )
 @_yes_option
+@_undo_option
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
-def recover(ctx: click.Context, /, yes: bool, dry_run: bool, **_: float) -> int:
+def recover(ctx: click.Context, /, yes: bool, undo: bool, dry_run: bool, **_: float) -> int:
     """Print the plan, ask for confirmation, recover, and print what to do with the other machines."""
+    if undo:
+        return _undo(ctx, "recover", dry_run=dry_run)
     from kubeboot.actions.etcd import repair
 
     if not (dry_run or yes):
@@ -196,6 +207,18 @@ def recover(ctx: click.Context, /, yes: bool, dry_run: bool, **_: float) -> int:
         command_output.print_result(
             current_runtime(ctx), "EtcdRecovery", _repair_data(result), _recovered_text(result)
         )
+    return 0
+
+
+def _undo(ctx: click.Context, verb: str, *, dry_run: bool) -> int:
+    """Abandon an unfinished repair. That loses nothing, and so needs no confirmation."""
+    from kubeboot.actions.etcd import undo
+
+    with command_output.open_output(ctx, dry_run=dry_run) as emit:
+        was_unfinished = undo.undo(verb, emit, dry=dry_run)
+    text = _UNDONE if was_unfinished else "no etcd repair is unfinished on this machine; nothing was changed"
+    if not (dry_run and was_unfinished):
+        command_output.print_result(current_runtime(ctx), "EtcdUndo", {"undone": was_unfinished}, text)
     return 0
 
 
@@ -213,6 +236,7 @@ _RESTORE_LOSES = "this machine restores {} from the snapshot: everything written
 _RECOVER_LOSES = (
     "this machine recovers {} from its own data: writes that reached only the lost machines are lost"
 )
+_UNDONE = "the etcd member has its former data again; run `kubeboot up` to check and repair the cluster"
 _JOIN_CONTROL_PLANE = (
     "to add or rejoin a control plane, run `sudo kubeboot reset --yes` on it if it was one before; then run",
     "  sudo kubeboot certs upload | sudo kubeboot token create --print-join-command --certificate-key-file -",

@@ -6,6 +6,7 @@ import dataclasses
 import json
 import posixpath
 import re
+from collections.abc import Mapping
 from typing import Literal
 
 from kubeboot import render
@@ -71,6 +72,13 @@ class Note:
     source: str
     kept: str
     had_data: bool
+    lacked_data: bool = False
+    """The data was incomplete or outdated, so that etcd could not start with it."""
+
+    @property
+    def intermediate(self) -> str:
+        """Where a recovery keeps the data of its single member while it exchanges them."""
+        return f"{self.kept}.alone"
 
     @property
     def kept_database(self) -> str:
@@ -79,7 +87,10 @@ class Note:
 
     def encode(self) -> bytes:
         """Return the content of the note file."""
-        return json.dumps(dataclasses.asdict(self)).encode() + b"\n"
+        fields = dataclasses.asdict(self)
+        if not self.lacked_data:
+            del fields["lacked_data"]
+        return json.dumps(fields).encode() + b"\n"
 
 
 def host_of(url: str) -> str:
@@ -226,13 +237,25 @@ def with_force_flag(data: bytes) -> bytes:
     return render.dump(pod).encode()
 
 
-def with_local_clients(data: bytes, address: str) -> bytes:
-    """Return etcd's manifest with a client port that no other machine can reach."""
-    pod, flag = render.load(data), "--listen-client-urls="
+def isolated(data: bytes, address: str) -> bytes:
+    """Return etcd's manifest with ports that no other machine can reach.
+
+    A member that returns would otherwise be told that it was removed, and exit.
+    """
+    pod, ports = render.load(data), {"--listen-client-urls": CLIENT_PORT, "--listen-peer-urls": PEER_PORT}
     container = pod["spec"]["containers"][0]
-    local = flag + addresses.url(addresses.loopback(address), CLIENT_PORT)
-    container["command"] = [local if str(word).startswith(flag) else word for word in container["command"]]
+    local = {flag: f"{flag}={_local_url(address, port)}" for flag, port in ports.items()}
+    container["command"] = [local.get(str(word).partition("=")[0], word) for word in container["command"]]
     return render.dump(pod).encode()
+
+
+def has_local_clients(flags: Mapping[str, str], address: str) -> bool:
+    """Return whether only this machine can reach the client port of an etcd with these flags."""
+    return flags.get("listen-client-urls") == _local_url(address, CLIENT_PORT)
+
+
+def _local_url(address: str, port: int) -> str:
+    return addresses.url(addresses.loopback(address), port)
 
 
 def read_note(view: HostView) -> Note | None:

@@ -23,6 +23,12 @@ from kubeboot.host.open_file import open_file
 from kubeboot.kube.etcd import etcd_snapshot
 
 DONE = "recover/leftovers"
+_UNDO = "etcd recover --undo"
+
+
+def snapshot_path(data_dir: str) -> str:
+    """Return the path of the snapshot from which a recovery creates the new data."""
+    return f"{data_dir}/recovering.db"
 
 
 class PrepareRaisedData(repair.DataStep):
@@ -84,7 +90,7 @@ class RemoveLeftovers(repair.DataStep):
 def steps(host: str, member: LocalMember, note: Note) -> tuple[Step, ...]:
     """Return the steps between the stop of the static pods and their start."""
     data_dir, forced = member.data_dir, repair.SingleMember(host, member.name, forced=True)
-    own = dataclasses.replace(note, source=f"{data_dir}/recovering.db", kept=f"{note.kept}.alone")
+    own = dataclasses.replace(note, source=snapshot_path(data_dir), kept=note.intermediate)
     return (
         repair.BackUpData(
             id="recover/copy", title="Back up etcd data", on=host, requires=frozenset({"recover/stopped"}),
@@ -94,7 +100,7 @@ def steps(host: str, member: LocalMember, note: Note) -> tuple[Step, ...]:
             id="recover/resumed", title="Finish an interrupted exchange of the etcd data", on=host,
             requires=frozenset({"recover/copy"}), data_dir=data_dir, note=own, only_resumes=True,
         ),
-        data.mark_step(host, data_dir, {"recover/resumed"}, "recover/data-marker"),
+        data.repair_step(host, data_dir, "recover/resumed", "recover/data-marker", _UNDO),
         repair.ForceSingleMember(
             id="recover/alone", title="Make this machine the only etcd member", on=host,
             requires=frozenset({"recover/data-marker", "recover/kubelet"}),
@@ -112,7 +118,7 @@ def steps(host: str, member: LocalMember, note: Note) -> tuple[Step, ...]:
             id="recover/data", title="Exchange the etcd data", on=host,
             requires=frozenset({"recover/stopped-again"}), data_dir=data_dir, note=own,
         ),
-        data.mark_step(host, data_dir, {"recover/data"}, "recover/new-marker"),
+        data.repair_step(host, data_dir, "recover/data", "recover/new-marker", _UNDO),
         RemoveLeftovers(
             id=DONE, title="Remove the intermediate copies of the etcd data", on=host,
             requires=frozenset({"recover/new-marker"}), data_dir=data_dir, note=own,

@@ -10,10 +10,10 @@ import dataclasses
 import functools
 import posixpath
 import signal
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Sequence
 
 from kubeboot import errors, unknown, waiting
-from kubeboot.components.etcd import local_member, separate_log
+from kubeboot.components.etcd import local_member, repair_stage, separate_log
 from kubeboot.components.etcd.data import waiting_manifest
 from kubeboot.components.etcd.local_member import (
     ETCD,
@@ -78,6 +78,11 @@ def _require_end(target: Target, pids: frozenset[int]) -> None:
         target.host.start(KUBELET_UNIT)
 
 
+def unmoved_path(name: str) -> str:
+    """Return where a repair keeps a manifest with the machine's former address."""
+    return f"{parked_path(name)}.unmoved"
+
+
 class StopStaticPods(Step):
     """etcd and the control plane are stopped on this machine; their manifests are kept.
 
@@ -104,6 +109,8 @@ class StopStaticPods(Step):
         for name in PODS:
             data = (name == ETCD and target.host.read(waiting)) or target.host.read(manifest_path(name))
             if data is not None and target.host.stat(parked_path(name)) is None:
+                if self.moved:
+                    target.host.write(unmoved_path(name), data, _MODE)
                 target.host.write(parked_path(name), self._with_current_address(data), _MODE)
             target.host.remove(manifest_path(name))
         target.host.remove(waiting)
@@ -141,7 +148,7 @@ class SingleMember:
 class ForceSingleMember(Step):
     """etcd has run once with --force-new-cluster, which makes this machine the only member.
 
-    It then serves only this machine, so that no API server elsewhere writes to data that will be replaced.
+    Only this machine can reach it then, so that the recovery can still be abandoned.
     """
 
     condition: SingleMember
@@ -166,7 +173,7 @@ class ForceSingleMember(Step):
                 hint="restore this machine's etcd manifest to that path, then run the same command again",
                 reason="KB_ETCD_REPAIR",
             )
-        forced = local_member.with_local_clients(with_force_flag(data), member.address)
+        forced = local_member.isolated(with_force_flag(data), member.address)
         target.host.write(manifest_path(ETCD), forced, _MODE)
 
 
@@ -199,6 +206,23 @@ class StartStaticPods(Step):
     def _originals(self, view: HostView) -> list[tuple[str, bytes]]:
         manifests = ((name, view.read(parked_path(name))) for name in self.names)
         return [(name, data) for name, data in manifests if data is not None]
+
+
+Guard = Callable[[HostView], None]
+"""Raises if the repair must not pass its point of no return."""
+
+
+class ServeNewData(StartStaticPods):
+    """Starts etcd with the new data, which is the repair's point of no return."""
+
+    note: Note
+    guard: Guard | None = dataclasses.field(default=None, repr=False, compare=False)
+
+    def apply(self, target: Target, values: Values) -> None:
+        if self.guard:
+            self.guard(target.host)
+        super().apply(target, values)
+        target.host.write(repair_stage.FINAL_FILE, self.note.encode(), _MODE)
 
 
 class MoveEndpointHere(leave.MoveEndpoint):
@@ -283,6 +307,11 @@ def revision_bump(saved: int, last: int, now: float) -> int:
     return (by_clock if by_clock > known else known + UNSEEN_REVISIONS) - saved
 
 
+def staging_path(data_dir: str) -> str:
+    """Return the directory in which a repair prepares the new data."""
+    return f"{data_dir}/restoring"
+
+
 class DataStep(Step):
     """A step that works on the new data of the restore in `note`."""
 
@@ -304,7 +333,7 @@ class DataStep(Step):
 
     @property
     def _staging(self) -> str:
-        return f"{self.data_dir}/restoring"
+        return staging_path(self.data_dir)
 
     @property
     def _prepared(self) -> str:

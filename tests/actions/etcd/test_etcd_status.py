@@ -225,7 +225,8 @@ def test_an_unfinished_repair_is_finished_before_another() -> None:
     host = machine()
     assert local.resumed_repair(host, "recover") is None
     host.write(local_member.NOTE_FILE, Note("restore", "/b/e.db", "/k", True).encode())
-    assert local.resumed_repair(host, "restore", "/b/e.db") == Note("restore", "/b/e.db", "/k", True)
+    resumed = local.resumed_repair(host, "restore", "/b/e.db")
+    assert resumed and resumed.note == Note("restore", "/b/e.db", "/k", True)
     for verb, source in (("recover", ""), ("restore", "/b/other.db")):
         with pytest.raises(errors.Occupied, match=r"snapshot restore /b/e\.db"):
             local.resumed_repair(host, verb, source)

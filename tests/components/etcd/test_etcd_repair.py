@@ -50,6 +50,7 @@ SPEC = ClusterSpec(control_plane_endpoint="192.0.2.12:8443")
 POD = stacked_etcd.pod(SPEC, NodeSettings("cp-1", "192.0.2.11", "control_plane"), "registry.k8s.io/etcd:1")
 DATA = "/var/lib/etcd"
 DB = f"{DATA}/member/snap/db"
+LOG = "member/wal/0.wal"
 MINIONS = "/registry/minions/"
 MANIFEST = POD.render("").encode()
 OLD, SNAPSHOT = b"the old data", b"a snapshot"
@@ -89,7 +90,8 @@ class Machine(FakeHost):
             for name in pods
         }
         self.files[POD.path] = File(MANIFEST, 0o600)
-        self.files |= {DB: File(OLD, 0o600), "/backup/etcd.db": File(SNAPSHOT, 0o600)}
+        self.files |= {DB: File(OLD, 0o600), f"{DATA}/{LOG}": File(b"log")}
+        self.files |= {"/backup/etcd.db": File(SNAPSHOT, 0o600)}
         folders = (
             "/etc/kubernetes",
             "/etc/kubernetes/manifests",
@@ -97,6 +99,7 @@ class Machine(FakeHost):
             DATA,
             f"{DATA}/member",
             f"{DATA}/member/snap",
+            f"{DATA}/member/wal",
         )
         self.dirs |= {path: Dir() for path in folders}
         self.files[f"/etc/systemd/system/{KUBELET_UNIT}"] = File(
@@ -113,6 +116,7 @@ class Machine(FakeHost):
 
     def restore_snapshot(self, snapshot: str, to: str, tool: EtcdRestore) -> None:
         super().restore_snapshot(snapshot, to, dataclasses.replace(tool, token="the same at any time"))
+        self.dirs[f"{to}/member/wal"], self.files[f"{to}/{LOG}"] = Dir(), File(b"new log")
 
     def containers(self) -> tuple[Container, ...]:
         manifests = {name: self.read(local_member.manifest_path(name)) for name in PODS}

@@ -81,7 +81,7 @@ class Writer:
 def writing(*machines: Machine, every: float = 0.3) -> Iterator[Writer]:
     """Write through each of these control planes during the block. The writer can verify afterwards.
 
-    It uses the first machine's admin.conf as it is now, so it does not survive a rotation of the cluster's CA.
+    It uses the first machine's admin.conf as it is now, which a rotation of the cluster's CA invalidates.
     """
     writer = Writer(_admin_context(machines[0]))
     with ExitStack() as threads:
