@@ -154,6 +154,9 @@ class FakeApi:
     def list_versioned(self, collection: Collection, keep: Callable[[Object], Any]) -> Changes[Any]:
         return Changes(self.list(*collection, keep=keep), "")
 
+    def require_cached(self, collection: Collection, revision: str) -> None:
+        """There is no cache."""
+
     def watch(self, collection: Collection, version: str, keep: Callable[[Object, bool], Any]) -> None:
         """No history is kept, so every version has expired."""
 

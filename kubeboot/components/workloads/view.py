@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 _LEASES = Collection("coordination.k8s.io/v1", "Lease", "kube-node-lease")
 _NO_PODS = Collection("v1", "Pod", _LEASES.namespace)
-"""This list is empty, and has etcd's latest revision. It succeeds only if the server's pods are current."""
+"""This list is empty, and has etcd's latest revision, even if the server's cache lags."""
 _WATCHED_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
 _REREAD = 5.0
 """Seconds after which a controller of another kind is read again."""

@@ -193,6 +193,10 @@ class WatchableApi(ApiView, Protocol):
         """List the objects for a later `watch`. Here they come with their managedFields."""
         ...
 
+    def require_cached(self, collection: Collection, revision: str) -> None:
+        """Raise a temporary error unless the cache from which `watch` is served has reached this revision."""
+        ...
+
     def watch(
         self, collection: Collection, version: str, keep: Callable[[Object, bool], T]
     ) -> Changes[T] | None:
@@ -303,6 +307,9 @@ class ForwardingApi(abc.ABC):
 
     def list_versioned(self, collection: Collection, keep: Callable[[Object], T]) -> Changes[T]:
         return self.resolve().list_versioned(collection, keep)
+
+    def require_cached(self, collection: Collection, revision: str) -> None:
+        self.resolve().require_cached(collection, revision)
 
     def watch(
         self, collection: Collection, version: str, keep: Callable[[Object, bool], T]

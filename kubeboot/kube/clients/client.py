@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager
 from typing import Any, TypeVar
 from urllib.parse import urlencode
 
-from kubeboot import read_only, retries, unknown
+from kubeboot import errors, read_only, retries, unknown
 from kubeboot.kube.clients import http, kinds, kubeconfig, pod_exec, port_forward
 from kubeboot.kube.clients.answers import (
     NAMESPACE_TERMINATING,
@@ -151,19 +151,23 @@ class Client:
     def list_versioned(self, collection: Collection, keep: Callable[[Object], T]) -> Changes[T]:
         return self._read_pages(self._path(collection), {}, keep)
 
+    def require_cached(self, collection: Collection, revision: str) -> None:
+        # Unlike a list without a version, this one never falls back to etcd (cacher/delegator.go).
+        query = {"limit": "1", "resourceVersion": revision, "resourceVersionMatch": "NotOlderThan"}
+        with self._stream_from_cache(collection, query) as stream:
+            answer = Response(stream.status, b"".join(stream.chunks))
+        if answer.status != 200:
+            raise self._cache_error(answer)
+
     def watch(
         self, collection: Collection, version: str, keep: Callable[[Object, bool], T]
     ) -> Changes[T] | None:
-        query, items = urlencode({**_SHORT_WATCH, "resourceVersion": version}), []
-        with self._session.stream(
-            "GET", f"{self._path(collection)}?{query}", None, {}, http.ANSWER
-        ) as stream:
+        items = []
+        with self._stream_from_cache(collection, {**_SHORT_WATCH, "resourceVersion": version}) as stream:
             if stream.status == 410:
                 return None
             if stream.status != 200:
-                error = response_error(self.server, Response(stream.status, b"".join(stream.chunks)))
-                error.is_temporary |= stream.status >= 500
-                raise error
+                raise self._cache_error(Response(stream.status, b"".join(stream.chunks)))
             for event in map(http.json_object, _lines(stream.chunks)):
                 if event is None or "object" not in event:
                     raise ApiConnectionError(f"{self.server} has cut off a watch")
@@ -173,6 +177,18 @@ class Client:
                     items.append(keep(event["object"], event["type"] == "DELETED"))
                 version = event["object"]["metadata"]["resourceVersion"]
         return Changes(items, version)
+
+    def _stream_from_cache(
+        self, collection: Collection, query: Mapping[str, str]
+    ) -> AbstractContextManager[http.Stream]:
+        """Each server has its own cache, so the requests for one collection keep to one connection."""
+        path = self._path(collection)
+        return self._session.stream("GET", f"{path}?{urlencode(query)}", None, {}, http.ANSWER, lane=path)
+
+    def _cache_error(self, answer: Response) -> errors.KubebootError:
+        error = response_error(self.server, answer)
+        error.is_temporary |= answer.status >= 500
+        return error
 
     def _path(self, collection: Collection) -> str:
         return self._resource(collection.api_version, collection.kind).path(collection.namespace)

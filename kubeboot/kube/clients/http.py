@@ -147,7 +147,7 @@ class Session:
         self._has_responded = False
         self._timeouts = 0
         self._lock = threading.Lock()
-        self._pools: dict[tuple[int | None, bytes], httpcore2.ConnectionPool] = {}
+        self._pools: dict[tuple[int | None, bytes, str], httpcore2.ConnectionPool] = {}
 
     @property
     def identity(self) -> Hashable:
@@ -197,17 +197,19 @@ class Session:
         headers: Mapping[str, str],
         timeout: float,
         reader: socket.socket | None = None,
+        lane: str = "",
     ) -> Iterator[Stream]:
         """Send a request and stream a response of any length. Raise ApiUnavailable if there is none.
 
         `reader`: the final recipient. The server may pause for as long as the reader is connected.
+        Consecutive requests in one `lane` share a connection, and thus the server behind a load balancer.
         """
         limits = AnswerLimits(timeout * self._scale, MAX_ANSWER)
         with contextlib.ExitStack() as stack:
             with self._named_errors():
                 answer = _repeat_if_broken(
                     method,
-                    lambda: stack.enter_context(self._open(method, path, body, headers, limits, None)),
+                    lambda: stack.enter_context(self._open(method, path, body, headers, limits, None, lane)),
                 )
             limits.lift(reader)
             yield Stream(answer.status, tuple(answer.headers), self._chunks(answer))
@@ -252,6 +254,7 @@ class Session:
         headers: Mapping[str, str],
         limits: AnswerLimits,
         connections: int | None,
+        lane: str = "",
     ) -> Iterator[httpcore2.Response]:
         """Send a request through a pool of at most `connections` connections.
 
@@ -260,7 +263,7 @@ class Session:
         server_name = {"sni_hostname": self.endpoint.tls_server_name} if self.endpoint.tls_server_name else {}
         credentials = self.endpoint.credentials()
         seconds = {"connect": self._seconds_to_connect(limits), "read": limits, "write": limits.seconds}
-        with self._pool(connections, credentials).stream(
+        with self._pool(connections, credentials, lane).stream(
             method,
             self.endpoint.server + path,
             headers=[*self._headers(credentials, headers)],
@@ -271,9 +274,9 @@ class Session:
                 self.endpoint.plugin.discard(credentials)
             yield answer
 
-    def _pool(self, connections: int | None, credentials: Credentials) -> httpcore2.ConnectionPool:
+    def _pool(self, connections: int | None, credentials: Credentials, lane: str) -> httpcore2.ConnectionPool:
         """A renewed client certificate needs new connections."""
-        which = (connections, credentials.certificate)
+        which = (connections, credentials.certificate, lane)
         with self._lock:
             if which not in self._pools:
                 endpoint = dataclasses.replace(

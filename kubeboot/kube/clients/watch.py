@@ -45,8 +45,14 @@ class Mirror(Generic[T]):
         return self._version is not None
 
     def fetch(self, revision: str = "") -> Update[T]:
-        """Read what has changed, and leave the items as they are. `revision` is the server's latest one."""
+        """Read what has changed, and leave the items as they are. `revision` is etcd's latest one.
+
+        A watch is as silent if its cache lags as if nothing happens, so the cache must first prove that it
+        has the revision. A list needs no such proof.
+        """
         if self._version is not None:
+            if revision and not _has_reached(self._version, revision):
+                self._api.require_cached(self._collection, revision)
             changes = self._api.watch(self._collection, self._version, self._read_event)
             if changes is not None:
                 is_current = len(changes.items) < _FEW or _has_reached(changes.version, revision)
