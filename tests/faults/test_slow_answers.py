@@ -16,6 +16,7 @@ from tests.fakes.datacentre import faults
 from tests.fakes.datacentre.faults import Call, Fault, Plan
 from tests.faults.outcome import Outcome
 from tests.faults.scenes import SCENES
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -103,6 +104,19 @@ def test_every_single_fault(name: str) -> None:
 def test_the_api_may_stall_for_twelve_seconds_in_every_minute(name: str) -> None:
     for start in (0.0, 0.001, 3.0):
         assert not differences(name, Plan(stalls_from=start)), start
+
+
+@pytest.mark.parametrize("name", [long(name) if name != "up changes nothing" else name for name in SCENES])
+def test_etcd_may_rewrite_its_file_during_reads(name: str) -> None:
+    for reads in (1, 6):
+        assert not differences(name, Plan(torn_reads=reads)), reads
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", SCENES)
+def test_the_watch_cache_may_lag_for_twelve_seconds_in_every_minute(name: str) -> None:
+    for start in (0.0, 3.0):
+        assert not differences(name, Plan(lags_from=start)), start
 
 
 @every("command", [name for name, effect in EFFECTS.items() if effect is Effect.CLUSTER])

@@ -108,12 +108,19 @@ class Session:
         return preview, result
 
     def _choose_fault(self) -> faults.Plan:
-        """Fail one request. Early ones are chosen most often, because the guards rest on them."""
+        """Fail one request. Early ones are chosen most often, because the guards rest on them.
+
+        Most commands also get torn reads of etcd's file, and some a lagging watch cache.
+        """
         if (dice := self.fault_dice) is None:
             return faults.Plan()
         chosen, numbers = dice.randrange(dice.choice((5, 20, 60, 250))), itertools.count()
         return faults.Plan(
-            dice.choice(list(faults.Fault)), lambda _: next(numbers) == chosen, longest_timeout=1.0
+            dice.choice(list(faults.Fault)),
+            lambda _: next(numbers) == chosen,
+            longest_timeout=1.0,
+            torn_reads=(0, 2, 6)[chosen % 3],
+            lags_from=None if chosen % 4 else float(chosen % 16),
         )
 
     def _note(self, command: Command, result: Result) -> Outcome:

@@ -108,6 +108,17 @@ class ApiServer(Program):
             details = {"details": {"causes": causes}} if causes else {}
             return answer({"kind": "Status", "code": code, "message": message, **details}, code)
 
+    def _list(self, selection: watches.Selection) -> Response:
+        """Only a list with a version is served from a cache that lags. Others fall back to etcd."""
+        store, version = self.store, selection.query.get("resourceVersion")
+        table, revision = store.tables[selection.resource], store.revision
+        if version:
+            if not watches.reaches(self, store, int(version)):
+                raise Status(504, f"Timeout: Too large resource version: {version}")
+            table = watches.cached_table(self, store, selection.resource)
+            revision = watches.cached_revision(self, store)
+        return Response(200, selection.page(table, revision, self._decrypted))
+
     def _route(self, request: Request, path: str, query: dict[str, str]) -> Response | watches.Watch:
         if path == "/version":
             return Response(200, json.dumps({"gitVersion": self.version}).encode())
@@ -137,8 +148,7 @@ class ApiServer(Program):
             selection = watches.Selection(resource, name, query)
             if query.get("watch") in ("true", "1"):
                 return watches.Watch(self, selection)
-            table = self.store.tables[resource]
-            return Response(200, selection.page(table, self.store.revision, self._decrypted))
+            return self._list(selection)
         if request.method == "DELETE" and not found[5]:
             for each in [each for each in self.store.tables[resource] if each.startswith(name)]:
                 self._delete(resource, each, "delete")

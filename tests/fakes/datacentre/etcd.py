@@ -38,6 +38,8 @@ class Etcd(Program):
         log_dir = self.on_host(self.flags.get("wal-dir", f"{self.flags['data-dir']}/member/wal"))
         log = f"{log_dir}/{LOG.rpartition('/')[2]}"
         known = etcd_log.read_ids(machine.content(log)).member
+        if not known and log in machine.files:
+            raise Crash("failed to read WAL, cannot be repaired")
         self.id, self.key = (known, self._read_key()) if known else self._first_start()
         if self.id not in self.store.members:
             raise Crash("the member has been permanently removed from the cluster")
@@ -48,7 +50,8 @@ class Etcd(Program):
         if self.minor > "3.6" and self.store.has_v2_requests:
             raise Crash("panic: unmarshal should never fail (proto: cannot parse invalid wire-format data)")
         if "force-new-cluster" in self.flags and len(self.store.members) > 1:
-            centre.stores[self.key] = copy.deepcopy(self.store)
+            alone, self.key = copy.deepcopy(self.store), str(centre.next_number())
+            centre.stores[self.key] = alone  # An earlier copy of the data still belongs with the others.
             self.store.remove_members(*(self.store.members.keys() - {self.id}))
         self.store.has_v2_requests |= self.minor == "3.5"
         first_request = V2_REQUEST if self.store.has_v2_requests else b""
@@ -69,15 +72,22 @@ class Etcd(Program):
     def _database(self) -> str:
         return f"{self.directory}/{DATABASE}"
 
+    @property
+    def _stored(self) -> str:
+        """The key of the data in the file, unless that is damaged."""
+        return self.machine.content(self._database).decode(errors="replace")
+
     def _read_key(self) -> str:
-        centre, stored = self.machine.centre, self.machine.content(self._database).decode()
+        centre, stored = self.machine.centre, self._stored
+        if stored and not stored.isdigit():
+            raise Crash(f"panic: failed to open database {self._database}: invalid database")
         if stored not in centre.stopped and stored not in centre.stores:
             raise Crash(f"database file ({self._database}) of the backend is missing")
         return centre.stopped[stored].key if stored in centre.stopped else stored
 
     def _lacks_entries(self) -> bool:
         """A leader knows how far each member has come. Only its successor lets an older copy catch up."""
-        store, stored = self.store, self.machine.content(self._database).decode()
+        store, stored = self.store, self._stored
         term, key = store.acknowledged.get(self.id, (-1, ""))
         has_leader = store.leader in self.peers() and 2 * len(self.peers()) > len(voters(store))
         return has_leader and term == store.term and key != stored and stored in self.machine.centre.stopped
@@ -91,7 +101,7 @@ class Etcd(Program):
         self.store.term += self.store.leader == self.id
 
     def _catch_up(self) -> None:
-        if self.machine.content(self._database).decode() in self.machine.centre.stopped:
+        if self._stored in self.machine.centre.stopped:
             self.machine.files[self._database] = File(self.key.encode())
 
     def _first_start(self) -> tuple[str, str]:
@@ -163,7 +173,7 @@ class Etcd(Program):
     def respond(self, request: Request) -> Response:
         path, data = request.path.removeprefix("/v3/"), json.loads(request.body or b"{}")
         if path == "/version":
-            return answer({"etcdserver": self.version})
+            return answer({"etcdserver": self.version, "etcdcluster": f"{self.store.version}.0"})
         if path.startswith("/"):
             return answer({"health": str(self.is_ready()).lower()}, 200 if self.is_ready() else 503)
         is_local = path in ("maintenance/status", "maintenance/snapshot") or data.get("linearizable") is False
@@ -191,6 +201,7 @@ class Etcd(Program):
             "version": self.version,
             "storageVersion": f"{self.store.version}.0",
             "leader": leader,
+            "raftAppliedIndex": str(self._applied.entry),
             **sizes,
         }
 
@@ -201,7 +212,14 @@ class Etcd(Program):
         return {"result": {"blob": _text(self.machine.centre.snapshot(self.store))}}
 
     def _list(self, data: Any) -> Any:
-        return {"members": list(self.store.members.values())}
+        return {"members": list(self._applied.members.values())}
+
+    @property
+    def _applied(self) -> Store:
+        """A member that has had no quorum since its start knows only what it had stored."""
+        self.is_ready()
+        stopped = self.machine.centre.stopped.get(self._stored)
+        return stopped.state if stopped else self.store
 
     def _range(self, data: Any) -> Any:
         start, end = _key(data["key"]), _key(data.get("range_end", ""))

@@ -1,6 +1,7 @@
 """Makes kubeboot's own requests to the API and to etcd, and its reads over SSH, fail temporarily.
 
 A `Call` is a kind of request together with the two functions that made it. A `Plan` decides which ones fail.
+It also has the faults in which every request succeeds: torn reads of etcd's file, and a lagging watch cache.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import enum
 import functools
 import inspect
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -23,7 +25,8 @@ from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.ssh import many
 from kubeboot.host.ssh.host import SshView
 from kubeboot.kube.clients import http
-from tests.fakes.datacentre import boundary, threads
+from tests.fakes.datacentre import boundary, threads, torn_reads, watches
+from tests.fakes.datacentre.machine import Machine
 
 _PACKAGE = f"{Path(kubeboot.__file__).parent}/"
 _PLUMBING = (
@@ -66,6 +69,13 @@ class Plan:
     longest_timeout: float = 60.0
     stalls_from: float | None = None
     """No request is answered for STALL seconds from this moment of the command, and so in every period."""
+    lags_from: float | None = None
+    """No event reaches the watch caches for `lag` seconds from this moment, and so in every period."""
+    lag: float = STALL
+    torn_reads: float = 0
+    """After each of so many reads of its file, a member with a quorum commits several transactions."""
+    database_reads: Counter[str] = dataclasses.field(default_factory=Counter)
+    """How often each of these files was read."""
     has_ssh: bool = False
     """Whether reads over SSH are calls too."""
     calls: dict[Call, None] = dataclasses.field(default_factory=dict)
@@ -87,6 +97,17 @@ class Plan:
         """Return the seconds until the current stall ends."""
         since = -1.0 if self.stalls_from is None else threads.monotonic() - self._start - self.stalls_from
         return max(STALL - since % STALL_PERIOD, 0.0) if since >= 0 else 0.0
+
+    def lag_from_now(self, centre: Any) -> None:
+        self.lags_from = centre.now - self._start
+
+    def lags_since(self, server: Any) -> float | None:
+        """Return the time at which the current lag began."""
+        now, first = server.machine.centre.now, self._start + (self.lags_from or 0.0)
+        if self.lags_from is None or now < first:
+            return None
+        began = first if self.lag >= STALL_PERIOD else first + (now - first) // STALL_PERIOD * STALL_PERIOD
+        return began if now < began + self.lag else None
 
 
 def _callers() -> tuple[str, ...]:
@@ -168,6 +189,10 @@ class _SlowMachine:
         return read if name in _READS else member
 
 
+def _read_part(machine: Machine, writers: torn_reads.Writers, *arguments: Any) -> bytes | None:
+    return writers.read_part(machine, *arguments)
+
+
 def _pass(seconds: float) -> None:
     threads.Threads.active.note_progress()
     threads.sleep(seconds)
@@ -187,10 +212,13 @@ def injected(plan: Plan) -> Iterator[Plan]:
         plan._start = centre.now
         with connected(centre, here):
             find = functools.cache(lambda machine: _SlowMachine(machine, plan) if plan.has_ssh else machine)
-            open_host = login.open_host
+            open_host, writers = login.open_host, torn_reads.Writers(plan.torn_reads, Machine.read_part)
+            plan.database_reads = writers.requests
             with boundary.replacing(
                 (http.Session, "request", _disturbed(http.Session.request, plan)),
                 (login, "open_host", lambda *given: find(open_host(*given))),
+                (Machine, "read_part", functools.partialmethod(_read_part, writers)),
+                (watches, "lags_since", plan.lags_since),
                 (many, "run_each", _SlowConnection.run_each),
                 (errors.KubebootError, "record_attempts", give_up),
             ):

@@ -43,6 +43,11 @@ class History:
         """Return the earliest revision from which a watch can continue."""
         return self._dropped.get(resource, self._first)
 
+    def first_from(self, time: float) -> int | None:
+        """Return the revision of the first change at or after this time."""
+        later = (each.revision for changes in self._changes.values() for each in changes if each.time >= time)
+        return min(later, default=None)
+
     def since(self, resource: str, revision: int) -> list[Change]:
         later = itertools.takewhile(lambda each: each.revision > revision, reversed(self._changes[resource]))
         return list(later)[::-1]

@@ -199,9 +199,12 @@ class Store:
         removed = _leaf([(b"%x" % int(id), b"removed") for id in sorted(self.removed)])
         pages = {b"cluster": 3, b"key": 7, b"members": 4, b"members_removed": 6, b"meta": 5}
         root = _leaf([(name, struct.pack("<QQ", page, 0)) for name, page in pages.items()])
-        meta = struct.pack("<IIIIQQQQQ", 0xED0CDAED, 2, _PAGE, 0, 2, 0, 0, 0, 1)
+        content = root + cluster + members + applied + removed + values
+        meta = struct.pack(
+            "<IIIIQQQQQ", 0xED0CDAED, 2, _PAGE, 0, 2, 0, 0, 2 + len(content) // _PAGE, self.entry
+        )
         first = (bytes(16) + meta + struct.pack("<Q", etcd_snapshot._fnv1a(meta))).ljust(_PAGE, b"\0")
-        return 2 * first + root + cluster + members + applied + removed + values
+        return 2 * first + content
 
     def snapshot(self) -> bytes:
         data = self.database()

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from tests.fakes.api import has_field
-from tests.fakes.datacentre import pods
+from tests.fakes.datacentre import pods, threads
 from tests.fakes.datacentre.history import Change
 from tests.fakes.datacentre.store import Entry, Store
 
@@ -18,6 +18,34 @@ if TYPE_CHECKING:
 _CHUNK = 32_749
 _BEFORE_THE_END = 2
 """The last bookmark is due this many seconds before a watch ends, so a shorter watch gets none."""
+_BLOCK_TIMEOUT = 3.0
+
+
+def lags_since(server: ApiServer) -> float | None:
+    """Return the time since which etcd's events have not reached the cache. `faults` replaces this."""
+    return None
+
+
+def cached_revision(server: ApiServer, store: Store) -> int:
+    since = lags_since(server)
+    missed = None if since is None else store.history.first_from(since)
+    return store.revision if missed is None else missed - 1
+
+
+def reaches(server: ApiServer, store: Store, revision: int) -> bool:
+    """Wait for the cache, as a list does."""
+    if cached_revision(server, store) < revision:
+        threads.Threads.active.note_progress()
+        threads.sleep(_BLOCK_TIMEOUT)
+    return cached_revision(server, store) >= revision
+
+
+def cached_table(server: ApiServer, store: Store, resource: str) -> dict[str, Entry]:
+    table = dict(store.tables[resource])
+    for change in reversed(store.history.since(resource, cached_revision(server, store))):
+        table.pop(change.name, None)
+        table |= {change.name: change.old} if change.old else {}
+    return table
 
 
 class Selection:
@@ -70,24 +98,32 @@ class Watch:
         """Yield the events. `wait` lets the time pass, and raises if the connection has broken."""
         store, selection = self.server.store, self.selection
         version, seconds = selection.query.get("resourceVersion"), int(selection.query["timeoutSeconds"])
+        revision = cached_revision(self.server, store)
         if version in (None, "0"):
-            past = [Change(0, 0, name, None, each) for name, each in store.tables[selection.resource].items()]
+            table = cached_table(self.server, store, selection.resource)
+            past = [Change(0, 0, name, None, each) for name, each in table.items()]
         elif self._oldest(store) <= int(version) <= store.revision:
-            past = store.history.since(selection.resource, int(version))
+            past, revision = self._cached_since(store, int(version)), max(revision, int(version))
         else:
             yield from _pieces(_expired(version, self._oldest(store)))
             return
-        revision = store.revision
         yield from _pieces(b"".join(map(selection.event, past)))
         wait(seconds)
         if self.server.store is not store:  # Without etcd, the cache is silent.
             return
         if revision < self._oldest(store):  # The server closes a watch that falls behind.
             return
-        events = b"".join(map(selection.event, store.history.since(selection.resource, revision)))
+        events = b"".join(map(selection.event, self._cached_since(store, revision)))
         if selection.query.get("allowWatchBookmarks") == "true" and seconds > _BEFORE_THE_END:
-            events += _line(b"BOOKMARK", b'{"metadata":{"resourceVersion":"%d"}}' % store.revision)
+            revision = max(revision, cached_revision(self.server, store))
+            events += _line(b"BOOKMARK", b'{"metadata":{"resourceVersion":"%d"}}' % revision)
         yield from _pieces(events)
+
+    def _cached_since(self, store: Store, revision: int) -> list[Change]:
+        last = cached_revision(self.server, store)
+        return [
+            each for each in store.history.since(self.selection.resource, revision) if each.revision <= last
+        ]
 
     def _oldest(self, store: Store) -> int:
         return max(self.server.cached_from[1], store.history.oldest(self.selection.resource))
