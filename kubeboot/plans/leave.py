@@ -18,6 +18,7 @@ from kubeboot.components.other_software.packages import InstallDeclined
 from kubeboot.components.other_software.scope import ResetScope
 from kubeboot.components.workloads.turns import Turn
 from kubeboot.config import syntax
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Blocked, Check, CheckOnly, Ok, Step, StepRef, View
@@ -54,6 +55,37 @@ class LeavingMachine:
     clients: server_clients.CheckedClients | None = None
     may_be_endpoint: bool = True
     network: PodNetwork | None = None
+
+
+def describe(
+    node: str,
+    identity: MachineIdentity,
+    staying: Sequence[str],
+    authority: bytes,
+    spec: ClusterSpec | None,
+    *,
+    is_server: bool,
+    stacked: bool,
+    clients: server_clients.CheckedClients | None,
+) -> LeavingMachine:
+    """Describe a machine for `reset`, `node remove` and `up`. `is_server`: it is or was a control plane.
+
+    `staying`: addresses of the remaining control planes, in the order of preference for the endpoint. The
+    chosen one never counts as the machine's, although that may have had it before.
+    Without `clients`, it leaves even if other machines depend on it.
+    """
+    successor = next((each for each in staying if each not in identity.addresses), staying[0])
+    own = tuple(each for each in identity.addresses if each != successor)
+    return LeavingMachine(
+        node,
+        dataclasses.replace(identity, addresses=own),
+        successor,
+        authority,
+        stacked,
+        clients if is_server else None,
+        may_be_endpoint=is_server,
+        network=providers.of(spec) if spec and is_server else None,
+    )
 
 
 @dataclasses.dataclass(frozen=True)

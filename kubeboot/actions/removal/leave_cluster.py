@@ -16,7 +16,6 @@ from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
 from kubeboot.components.etcd.stored_members import read_stored_members
 from kubeboot.components.kubelet import standalone
 from kubeboot.components.load_balancer import haproxy, haproxy_machine, registration
-from kubeboot.components.network import providers
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Blocked, Step
@@ -59,7 +58,7 @@ def plan_leaving(
     """
     if drill_machine.is_drill(host):
         return LeavePlan()
-    if etcd_machine.read_description(host) is not None:
+    if host.stat(etcd_machine.DESCRIPTION):
         return _leave_etcd_machine(host, dialler, force)
     if host.stat(haproxy_machine.KUBECONFIG):
         return _leave_load_balancer(host, dialler)
@@ -104,12 +103,16 @@ def _leave_control_plane(host: HostView, dialler: http.Dialler, force: bool) -> 
         if member is not None and identity.runs_elsewhere(etcd, member):
             return _copy_of(member)
         identity = dataclasses.replace(identity, addresses=(*own, *_hosts((member,) if member else (), own)))
-    successor = next((address for address in remaining if address not in identity.addresses), remaining[0])
-    authority, clients = own_cluster.read_authority(host), None if force else CheckedClients()
-    spec = unknown.attempt(lambda: cluster_description.read_description(host), errors.ConfigInvalid)
-    network = providers.of(spec) if isinstance(spec, ClusterSpec) else None
-    leaving = leave.LeavingMachine(
-        node_name(host), identity, successor, authority, is_stacked, clients, network=network
+    spec = unknown.attempt(lambda: cluster_description.read_description(host) or cluster.cluster_spec(api))
+    leaving = leave.describe(
+        node_name(host),
+        identity,
+        remaining,
+        own_cluster.read_authority(host),
+        None if isinstance(spec, Unknown) else spec,
+        is_server=True,
+        stacked=is_stacked,
+        clients=None if force else CheckedClients(),
     )
     return LeavePlan(leave.leave_steps("leave", leaving), access)
 
@@ -190,8 +193,8 @@ def _endpoint(host: HostView) -> list[str]:
 
 def _leave_etcd_machine(host: HostView, dialler: http.Dialler, force: bool) -> LeavePlan:
     """Plan for a dedicated etcd machine, which leaves only etcd, and only if its member was ever started."""
-    spec = etcd_machine.read_description(host) or ClusterSpec()
-    if host.stat(f"{spec.etcd.data_dir}/member") is None:
+    spec, local = etcd_machine.read_description(host) or ClusterSpec(), local_member.find_member(host)
+    if host.stat(f"{local.data_dir if local else spec.etcd.data_dir}/member") is None:
         return LeavePlan()
     own, credentials = machine_addresses(host.facts()), own_cluster.etcd_credentials(host)
     stored = read_stored_members(host)

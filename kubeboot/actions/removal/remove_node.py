@@ -15,7 +15,6 @@ from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
-from kubeboot.components.network import providers
 from kubeboot.components.node.local_volumes import claims_on, describe_stranded
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.workloads.turns import Turn
@@ -145,16 +144,18 @@ def _require_another(removed: RemovedNode, cluster: _Cluster) -> None:
 def _plan(
     options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode, turn: Turn | None = None
 ) -> Plan:
-    own = cluster.own_addresses
-    successor = next((address for address in cluster.control_planes if address in own), own[0])
+    own, spec = cluster.own_addresses, cluster_spec(cluster.api)
     serves = not {*removed.identity.addresses}.isdisjoint(cluster.control_planes)
-    clients = CheckedClients() if serves else None
-    is_server = serves or not removed.is_worker
-    spec = cluster_spec(cluster.api)
-    leaving = leave.LeavingMachine(
-        removed.name, removed.identity, successor, cluster.authority, cluster.stacked, clients, is_server,
-        providers.of(spec) if is_server else None,
-    )  # fmt: skip
+    leaving = leave.describe(
+        removed.name,
+        removed.identity,
+        [address for address in cluster.control_planes if address in own] or own[:1],
+        cluster.authority,
+        spec,
+        is_server=serves or not removed.is_worker,
+        stacked=cluster.stacked,
+        clients=CheckedClients(),
+    )
     draining = leave.Draining(options.drain_timeout.total_seconds(), options.ignore_preflight, turn)
     title = f"{removed.name}: remove it from {affiliation.describe(spec)}"
     plan = leave.plan_removal(cluster.host.name, leaving, None if options.force else draining)

@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 from kubeboot import errors
 from kubeboot.components.etcd import local_member, saved_snapshots
-from kubeboot.components.network import providers
 from kubeboot.components.node import local_volumes, pod_mounts, volumes
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.other_software import scope as reset_scope
@@ -214,13 +213,15 @@ def _leave_cluster(
     cluster: Cluster, departure: Departure, clients: CheckedClients | None, draining: leave.Draining
 ) -> Task:
     node, lead = departure.find_node(cluster), cluster.lead
-    staying, clients = successor_address(cluster), clients if node.control_plane else None
-    authority, has_stacked_etcd = cluster.shared_files["ca.crt"], cluster.facts.spec.etcd.external is None
-    identity = MachineIdentity(node.name, addresses=node.addresses)
-    is_server = departure.role == "control_plane"
-    network = providers.of(cluster.facts.spec) if is_server else None
-    going = leave.LeavingMachine(
-        node.name, identity, staying, authority, has_stacked_etcd, clients, is_server, network
+    going = leave.describe(
+        node.name,
+        MachineIdentity(node.name, addresses=node.addresses),
+        (successor_address(cluster),),
+        cluster.shared_files["ca.crt"],
+        cluster.facts.spec,
+        is_server=departure.role == "control_plane" or node.control_plane,
+        stacked=cluster.facts.spec.etcd.external is None,
+        clients=clients,
     )
     plan = leave.plan_removal(lead.name, going, None if departure.abandoned_node else draining)
     plan = dataclasses.replace(plan, title="leaving the cluster")
