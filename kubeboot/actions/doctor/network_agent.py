@@ -46,16 +46,9 @@ def network_agent(context: DoctorContext) -> Iterable[Finding]:
 
 def other_nodes(context: DoctorContext) -> Iterable[Finding]:
     """Connect to other Nodes through the pod network. A refusal is a response too."""
-    if (agent := providers.of(context.spec).agent) is None:
+    if providers.of(context.spec).agent is None:
         return
-    nodes = {node["metadata"]["name"]: node for node in context.fleet_nodes or context.nodes}
-    knows_all = context.control_plane or bool(context.fleet_nodes)
-    known = (
-        peers.Peer(name, address, 0, is_ready=name in nodes)
-        for name, addresses in agent.routers(context.host).items()
-        if (object_status.is_ready(nodes[name]) if name in nodes else not knows_all)
-        for address in addresses
-    )
-    failed = ((peer, error) for peer, error in tunnel.connect_to_next(context, known).items() if error)
+    results = tunnel.connect_to_next(context, peers.find_peers(context))
+    failed = ((peer, error) for peer, error in results.items() if error)
     if silent := [peer for peer, error in failed if not isinstance(error, ConnectionRefusedError)]:
         yield peers.unreachable(context, silent)

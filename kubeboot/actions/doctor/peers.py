@@ -1,17 +1,18 @@
-"""Finds the other Nodes in flannel's network. flannel's device has the first address of its Node's range."""
+"""The other Nodes that `doctor` tests through the pod network. `pod_traffic.targets` chooses them."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
 import ipaddress
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from kubeboot.actions.doctor import network
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components.network import flannel_backends, flannel_routes
-from kubeboot.kube.clients.api import ApiAccessDenied, Object
-from kubeboot.kube.objects import object_status
+from kubeboot.actions.pod_traffic import targets
+from kubeboot.actions.pod_traffic.targets import Node
+from kubeboot.components.network import flannel_backends, flannel_routes, providers
+from kubeboot.kube.clients.api import ApiAccessDenied
 from kubeboot.kube.objects.cluster import pod_ranges
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding
@@ -19,7 +20,7 @@ from kubeboot.preflight.model import Finding
 
 @dataclasses.dataclass(frozen=True)
 class Peer:
-    """flannel's device on another Node. `mtu` is that of this machine's device."""
+    """The pod network's device on another Node. `mtu` is that of this machine's flannel device."""
 
     name: str
     address: str
@@ -28,24 +29,36 @@ class Peer:
     """False if this machine may not read the Node, which may just be switched off."""
 
 
+def known_nodes(context: DoctorContext) -> list[Node]:
+    """Return the Nodes that this machine or the workstation may read."""
+    return [targets.summarize(node) for node in context.fleet_nodes or context.nodes]
+
+
 def find_peers(context: DoctorContext) -> Iterator[Peer]:
-    """Yield the peers to test. Nodes that are not Ready are skipped, because they are reported already."""
+    """Yield the peers to test. Those that only this machine's pod network knows may be switched off."""
+    known, agent = known_nodes(context), providers.of(context.spec).agent
+    names = {node.name for node in known}
+    if agent is None:
+        yield from _of_flannel(context, known, names)
+        return
+    routers = agent.routers(context.host)
+    unread = () if context.control_plane or context.fleet_nodes else map(Node, routers.keys() - names)
+    for each in targets.devices(targets.peers(context.name, (*known, *unread)), routers):
+        yield Peer(each.node, each.address, 0, each.node in names)
+
+
+def _of_flannel(context: DoctorContext, known: Sequence[Node], names: Container[str]) -> Iterator[Peer]:
+    """With VXLAN, a Node without a route is reported elsewhere."""
     backend, links = flannel_backends.of(context.spec), {link.name: link for link in context.host.links()}
-    nodes = {
-        part.partition("/")[0]: node
-        for node in context.fleet_nodes or context.nodes
-        for part in pod_ranges(node)
-    }
+    listed = {each.address for each in targets.devices(known)}
     is_routed = backend is flannel_backends.VXLAN
-    addresses = _routed_addresses(context) if is_routed else {*nodes, *_addresses_with_dns_pods(context)}
-    for address in sorted(addresses):
-        link = links.get(backend.device_for(address).name)
-        if link is None or any(own.partition("/")[0] == address for own in link.addresses):
-            continue
-        if address not in nodes:
-            yield Peer(f"the Node with the pod range {address}", address, link.mtu)
-        elif object_status.is_ready(nodes[address]):
-            yield Peer(nodes[address]["metadata"]["name"], address, link.mtu, is_ready=True)
+    found = _routed_addresses(context) if is_routed else listed | _addresses_with_dns_pods(context)
+    unread = (Node(f"the Node with the pod range {each}", tunnels=(each,)) for each in found - listed)
+    chosen = targets.devices(targets.peers(context.name, (*known, *unread)))
+    for each in sorted((each for each in chosen if each.address in found), key=lambda each: each.address):
+        link = links.get(backend.device_for(each.address).name)
+        if link is not None and all(own.partition("/")[0] != each.address for own in link.addresses):
+            yield Peer(each.node, each.address, link.mtu, each.node in names)
 
 
 def _routed_addresses(context: DoctorContext) -> set[str]:
@@ -58,10 +71,10 @@ def _addresses_with_dns_pods(context: DoctorContext) -> set[str]:
     """A worker cannot list the Nodes, but it finds those with CoreDNS."""
     if len(context.fleet_nodes or context.nodes) != 1 or not context.nodes:
         return set()
-    subsets: Iterable[Object] = ()
+    pods = []
     with contextlib.suppress(ApiAccessDenied):
-        subsets = (context.api.get("v1", "Endpoints", "kube-dns", "kube-system") or {}).get("subsets") or ()
-    pods = [ipaddress.ip_address(pod["ip"]) for subset in subsets for pod in subset.get("addresses", ())]
+        found = targets.read_dns_endpoints(context.api)
+        pods = [ipaddress.ip_address(each.address) for each in found if each.address]
     subnets = [ipaddress.ip_network(subnet) for subnet in context.spec.networking.pod_ranges]
     return {
         str(ipaddress.ip_network(f"{pod}/{own.prefixlen}", strict=False).network_address)
@@ -75,7 +88,7 @@ def routes_to_dns(context: DoctorContext) -> Iterator[Finding]:
     """On a worker, report the ranges of DNS pods of which flannel knows nothing."""
     if context.control_plane or network.backend(context) is not flannel_backends.VXLAN:
         return
-    own = {part.partition("/")[0] for node in context.nodes for part in pod_ranges(node)}
+    own = {each.address for each in targets.devices(map(targets.summarize, context.nodes))}
     known = own | _routed_addresses(context) | network.vxlan_peers(context.host)
     for address in sorted(_addresses_with_dns_pods(context) - known):
         yield Finding(

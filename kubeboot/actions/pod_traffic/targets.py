@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from kubeboot.components.network import coredns
 from kubeboot.components.network.agent import Agent
@@ -37,6 +37,21 @@ class Target:
     node: str
 
 
+def devices(nodes: Iterable[Node], routers: Mapping[str, Sequence[str]] | None = None) -> Iterator[Target]:
+    """Yield the pod network's devices on these Nodes.
+
+    `routers` has their addresses, unless these are the first of each Node's ranges.
+    """
+    for node in nodes:
+        found = node.tunnels if routers is None else routers.get(node.name, ())
+        yield from (Target(address, node.name) for address in found)
+
+
+def peers(own: str, nodes: Iterable[Node], absent: Collection[str] = ()) -> list[Node]:
+    """Return the other Nodes that must respond. One that is not Ready has a problem of its own."""
+    return [node for node in nodes if node.name != own and node.is_ready and node.name not in absent]
+
+
 class Survey:
     """The cluster at one moment. `absent` names the Nodes that are not expected to work.
 
@@ -53,9 +68,9 @@ class Survey:
         agent: Agent | None,
     ) -> None:
         self._api, self.agent = api, agent
-        pods = list(_read_endpoints(kubelet) if kubelet else _read_pods(api))
+        pods = list(read_dns_endpoints(kubelet) if kubelet else _read_pods(api))
         self.nodes = _read_nodes(api, own, [pod.node for pod in pods])
-        self._usable = {name for name, node in self.nodes.items() if node.is_ready and name not in absent}
+        self._usable = {node.name for node in peers("", self.nodes.values(), absent)}
         self._pods = [pod for pod in pods if pod.node in self._usable]
 
     @property
@@ -70,16 +85,9 @@ class Survey:
         return tuple(pod for pod in ready if pod.node in chosen)
 
     def tunnels(self, node: str, routers: Mapping[str, Sequence[str]] | None) -> tuple[Target, ...]:
-        """Return the pod network's devices on a few other Nodes, preferably on those with DNS pods.
-
-        `routers` has their addresses, unless these are the first of each Node's ranges.
-        """
-        others = [each for each in self._preferred if each.name != node][:_SAMPLE]
-        return tuple(
-            Target(address, each.name)
-            for each in others
-            for address in (each.tunnels if routers is None else routers.get(each.name, ()))
-        )
+        """Return the pod network's devices on a few other Nodes, preferably on those with DNS pods."""
+        others = peers(node, self._preferred)[:_SAMPLE]
+        return tuple(devices(others, routers))
 
     @functools.cached_property
     def _preferred(self) -> Sequence[Node]:
@@ -110,7 +118,8 @@ def _read_pods(api: ApiView) -> Iterator[Target]:
         yield from (Target(entry["ip"], spec.get("nodeName", "")) for entry in entries)
 
 
-def _read_endpoints(api: ApiView) -> Iterator[Target]:
+def read_dns_endpoints(api: ApiView) -> Iterator[Target]:
+    """Like `_read_pods`, with what a kubelet may read."""
     for subset in (api.get("v1", "Endpoints", "kube-dns", coredns.NAMESPACE) or {}).get("subsets") or ():
         yield from (Target(each["ip"], each.get("nodeName", "")) for each in subset.get("addresses", ()))
         yield from (Target("", each.get("nodeName", "")) for each in subset.get("notReadyAddresses", ()))
@@ -118,13 +127,14 @@ def _read_endpoints(api: ApiView) -> Iterator[Target]:
 
 def _read_nodes(api: ApiView, own: Collection[str], with_dns: Collection[str]) -> Mapping[str, Node]:
     try:
-        return {node.name: node for node in api.list("v1", "Node", keep=_summarize)}
+        return {node.name: node for node in api.list("v1", "Node", keep=summarize)}
     except ApiAccessDenied:
-        found = {name: _summarize(node) for name in own if (node := api.get("v1", "Node", name))}
+        found = {name: summarize(node) for name in own if (node := api.get("v1", "Node", name))}
         return {name: Node(name) for name in with_dns if name} | found
 
 
-def _summarize(node: Object) -> Node:
+def summarize(node: Object) -> Node:
+    """Return what the choice of targets needs to know about a Node."""
     return Node(
         node["metadata"]["name"],
         next(iter(node_addresses(node)), ""),
