@@ -30,6 +30,7 @@ from kubeboot.migrations import formats
 
 STATE_DIR = "/var/lib/kubeboot"
 PATH = f"{STATE_DIR}/journal.jsonl"
+DAMAGED_COPY = f"{PATH}.damaged"
 SAVED_FILES_DIR = f"{STATE_DIR}/before"
 """The content of replaced files, by sha256."""
 DIR_MODE = 0o700
@@ -53,7 +54,7 @@ Written = Mapping[str, tuple[Version, ...]]
 
 
 def read_entries(host: HostView) -> tuple[dict[str, Any], ...]:
-    """Return the journal's entries, ignoring an incomplete last line such as a power failure leaves."""
+    """Return the journal's entries, ignoring damaged lines and an incomplete last one."""
     return _entries(_read(host))
 
 
@@ -77,30 +78,57 @@ def _format(host: HostView, data: bytes) -> formats.Format:
     return formats.of_machine(_entries(data), host.name, PATH)
 
 
-@functools.lru_cache(maxsize=_CACHED)
 def _entries(data: bytes) -> tuple[dict[str, Any], ...]:
+    return _parse(data)[0]
+
+
+@functools.lru_cache(maxsize=_CACHED)
+def _parse(data: bytes) -> tuple[tuple[dict[str, Any], ...], int]:
+    """Return the entries, and the number of the first damaged line or 0. A power failure may cut the last."""
     lines = data.splitlines()
-    parsed = []
+    parsed, damaged = [], 0
     for number, line in enumerate(lines, 1):
         try:
-            parsed.append(
-                json.loads(line.decode())
-            )  # given bytes, json would detect the encoding of each line
+            entry = json.loads(line.decode())  # given bytes, json would detect the encoding of each line
         except ValueError:
-            if number < len(lines):
-                raise errors.KubebootError(
-                    f"the journal is damaged: {PATH}:{number} is not valid JSON",
-                    hint=f"inspect {PATH}; you can remove the damaged line manually",
-                    reason="KB_JOURNAL",
-                ) from None
-    return tuple(parsed)
+            entry = None
+        if isinstance(entry, dict):
+            parsed.append(entry)
+        elif not damaged and (number < len(lines) or data.endswith(b"\n")):
+            damaged = number
+    return tuple(parsed), damaged
+
+
+def find_damaged_line(host: HostView) -> int:
+    """Return the number of the first line that is no entry, or 0."""
+    return _parse(host.read(PATH) or b"")[1]
+
+
+def drop_damaged_lines(host: HostTarget) -> None:
+    """Keep a copy of the journal, and only its entries in the journal itself."""
+    data = host.read(PATH) or b""
+    host.write(DAMAGED_COPY, data, 0o600)
+    host.write(PATH, _lines(_entries(data)), 0o600)
 
 
 def read_undos(host: HostView, kind: Kind = "undo") -> tuple[tuple[str, Undo], ...]:
     """Return one (step id, undo) for each subject, newest first, in the order in which `reset` runs them.
 
     With the kind `before`, the undos return an adopted machine to the installer of its cluster.
+    Raise if the journal is damaged, because some changes would then silently stay.
     """
+    if number := find_damaged_line(host):
+        raise errors.KubebootError(
+            f"the journal is damaged: {PATH}:{number} is not valid JSON",
+            hint="run `kubeboot up`, which sets the damaged lines aside, or remove them from the file; the "
+            "changes that they recorded are then not undone",
+            reason="KB_JOURNAL",
+        )
+    return read_intact_undos(host, kind)
+
+
+def read_intact_undos(host: HostView, kind: Kind = "undo") -> tuple[tuple[str, Undo], ...]:
+    """Like `read_undos`, but leave out damaged lines. This is for runs that repair the machine."""
     data = host.read(PATH) or b""
     _format(host, data).known()  # A newer format may have other kinds of undos.
     return _undos(data, kind)
@@ -167,7 +195,8 @@ class Journal:
         if remove_leftovers:
             self._remove_temporary_files(uploads=command == "reset")
         start = {"run": command, **({"adopted": sorted(adopted)} if adopted else {})}
-        self._append([_with_time(start if b"\n" in data else {**start, **formats.JOURNAL_FIELDS})])
+        is_begun = b"\n" in data and bool(_entries(data))
+        self._append([_with_time(start if is_begun else {**start, **formats.JOURNAL_FIELDS})])
 
     def record_undo(self, step: str, changes: Sequence[Undo]) -> None:
         """Record how to undo the changes that `step` is about to make. The record is on disk on return."""

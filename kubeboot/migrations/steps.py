@@ -25,7 +25,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.migrations import formats, leftovers
 from kubeboot.plans.step_order import ids
-from kubeboot.steps import objects
+from kubeboot.steps import journal_repair, objects
 
 _GROUP = "migrate/"
 _SETTINGS = "cluster/kubeboot-config"
@@ -132,6 +132,7 @@ def add_to(plan: Plan, machine: Machine, cluster_format: int | None = formats.CU
     `cluster_format` is None for a new cluster. Skipped phases must already have been removed from the plan.
     """
     plan = batch_reads.fetch_and_read(machine.host, lambda: _for_machine(plan, machine))
+    plan = journal_repair.add_to(plan, machine.host, machine.node.name)
     if cluster_format == formats.CURRENT or _SETTINGS not in ids(plan.steps):
         return plan
     step = RecordClusterFormat(

@@ -49,7 +49,7 @@ _WAITS = (READY, member_wait.READY)
 _ALWAYS = ("pki/", "runtime/service", KUBELET, "kubelet/client-certificate", "etcd/data-dir", *_WAITS)
 _FOR_A_START = (
     "artifacts/", "images/pause", "images/etcd", "images/kube-apiserver", "kernel/module-", "kernel/sysctl-",
-    "etcd/data-marker", "control-plane/audit-log", "trees/in-use",
+    "etcd/data-marker", "control-plane/audit-log", "trees/in-use", "runtime/data", "runtime/unpacked-images",
 )  # fmt: skip
 _FOR_A_JOIN = (
     joining_member.TURN, joining_member.LEARNER, joining_member.STARTED, joining_member.PROMOTED,

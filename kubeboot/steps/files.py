@@ -287,7 +287,7 @@ class EnsureDataDir(Step):
             return False
         if host.unit(containerd.UNIT).active != "active" and not host.cri_socket():
             return False
-        subjects = (engine_undo.subject(undo) for _, undo in journal.read_undos(host))
+        subjects = (engine_undo.subject(undo) for _, undo in journal.read_intact_undos(host))
         return any(subject.partition(":")[2] == self.path for subject in subjects)
 
     def undo(self, view: View) -> Sequence[Undo]:
@@ -321,7 +321,7 @@ class EnsureDirectoryModes(Step):
 
 def _wrong_modes(host: HostView) -> Mapping[str, Stat]:
     """Special bits are ignored: a directory may have inherited them from its parent."""
-    created = sorted(undo.path for _, undo in journal.read_undos(host) if isinstance(undo, RemoveDir))
+    created = sorted(undo.path for _, undo in journal.read_intact_undos(host) if isinstance(undo, RemoveDir))
     stats = host.stats(tuple(created)) if created else {}
     return {
         path: stat

@@ -37,7 +37,7 @@ class EnsureLabels(Step):
             target.host.restore_labels(wrong)
 
     def _find_mislabelled(self, host: HostView) -> tuple[str, ...]:
-        subjects = (engine_undo.subject(undo).partition(":") for _, undo in journal.read_undos(host))
+        subjects = (engine_undo.subject(undo).partition(":") for _, undo in journal.read_intact_undos(host))
         recorded = (path for kind, _, path in subjects if kind in ("path", "mode"))
         return host.mislabelled(tuple(sorted({*self.directories, *recorded})))
 

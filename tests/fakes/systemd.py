@@ -122,9 +122,17 @@ class FakeSystemd:
             elif key == "EnvironmentFile":
                 path = value.removeprefix("-")
                 found = self.files().get(path) if self.may_read(path) else None
-                text = found.data.decode() if found else ""
-                from_files |= _pairs(" ".join(shlex.split(row)) for row in text.splitlines() if "=" in row)
+                text = found.data.decode(errors="replace") if found else ""
+                from_files |= _pairs(_unquoted(row) for row in text.splitlines() if "=" in row)
         return environment | from_files
+
+
+def _unquoted(row: str) -> str:
+    """systemd reads a quotation that is never closed to the end of the file."""
+    try:
+        return " ".join(shlex.split(row))
+    except ValueError:
+        return row.replace('"', "")
 
 
 def _ended(unit: Unit) -> Unit:
@@ -133,7 +141,7 @@ def _ended(unit: Unit) -> Unit:
 
 @functools.cache
 def _lines(data: bytes) -> tuple[str, ...]:
-    return tuple(line.strip() for line in data.decode().splitlines())
+    return tuple(line.strip() for line in data.decode(errors="replace").splitlines())
 
 
 def _pairs(words: Iterable[str]) -> dict[str, str]:

@@ -86,7 +86,7 @@ def _find(host: HostView) -> Member | None:
         return Member("etcd", founded="etcd-init" in runs)
     if load_balancer is not None:
         return Member("load_balancer", founded=False, authority=authority or b"")
-    if runs.isdisjoint(foreign_cluster.SETUP_RUNS):  # preflight finds what other installers left
+    if not foreign_cluster.was_set_up(host):  # preflight finds what other installers left
         foreign_cluster.require_none(host)
         return None
     if authority is None and had_api_server and not founded:

@@ -104,8 +104,8 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
         return None
     if not any(flags.values()):
         raise errors.ConfigInvalid(
-            f"the cluster's settings are unknown: no API server responds, {cluster_description.PATH} does "
-            f"not exist, and the manifests in {MANIFEST_DIR} are damaged; nothing was changed",
+            f"the cluster's settings are unknown: no API server responds, {cluster_description.PATH} is "
+            f"missing or damaged, and the manifests in {MANIFEST_DIR} are damaged; nothing was changed",
             hint=f"restore {cluster_description.PATH} from another control plane or a backup",
             reason="KB_CLUSTER_CONFIG",
         )
@@ -181,7 +181,7 @@ def read_node(host: HostView, member: Member | None, nodes: Iterable[NodeInfo] =
     reported = next((node.addresses for node in nodes if node.name == member.node), ())
     applied = None
     if member.role == "control_plane":
-        with contextlib.suppress(errors.ConfigInvalid, UnicodeDecodeError):  # the run repairs a damaged file
+        with contextlib.suppress(errors.ConfigInvalid):
             applied = batch_reads.fetch_and_read(host, lambda: cluster_description.read_description(host))
     return ExistingNode(member.node, member.role, options, reported, applied)
 

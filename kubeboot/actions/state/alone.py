@@ -71,7 +71,8 @@ def explain_loss(verdict: Verdict, host: HostView, lost: MissingData) -> errors.
     (own,) = verdict.evidence.read
     servers = {address for address, _ in haproxy.read_api_servers(host)}
     is_only = bool(own.settings and own.settings.single) or bool(servers and servers <= {*own.addresses})
-    refusal = advice.refusal(verdict) if is_only and lost.is_replaceable else None
+    named = dataclasses.replace(own, name=own.node_name or own.name)  # It may differ from the host name.
+    refusal = advice.refusal(judge(named)) if is_only and lost.is_replaceable else None
     return errors.PreflightFailed(
         lost.message, hint=refusal.hint if refusal else lost.hint, reason=lost.reason
     )

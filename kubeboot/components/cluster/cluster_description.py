@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kubeboot import render
+from kubeboot.components.cluster import settings_copy
 from kubeboot.components.control_plane.static_pod import RUNS
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -23,7 +24,7 @@ def step(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> Step:
         title="Record the cluster's configuration",
         on=node.name,
         path=PATH,
-        data=render.dump(configmaps.cluster_document(spec, control_plane)).encode(),
+        data=_dump(spec, control_plane),
         mode=0o600,
         secret=True,
         configures=RUNS,
@@ -31,6 +32,9 @@ def step(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> Step:
 
 
 def read_description(view: HostView) -> ClusterSpec | None:
-    """Return the configuration in the file, or None if the machine has no such file."""
-    data = view.read(PATH)
-    return None if data is None else cluster.parse_spec(data.decode(), PATH)
+    """Return the configuration in the file, or None if that is missing or damaged."""
+    return settings_copy.read(view, PATH, lambda data: cluster.parse_spec(data.decode(), PATH), _dump)
+
+
+def _dump(spec: ClusterSpec, control_plane: str = "") -> bytes:
+    return render.dump(configmaps.cluster_document(spec, control_plane)).encode()

@@ -92,8 +92,15 @@ def is_own(data: bytes) -> bool:
 
 
 def was_set_up(view: HostView) -> bool:
-    """Return whether the journal shows that kubeboot has started to add this machine to a cluster."""
-    return any(entry.get("run") in SETUP_RUNS for entry in journal.read_entries(view))
+    """Return whether the journal shows that kubeboot has started to add this machine to a cluster.
+
+    If the journal is damaged, the kubelet's flags show it.
+    """
+    entries = journal.read_entries(view)
+    if any(entry.get("run") in SETUP_RUNS for entry in entries):
+        return True
+    is_damaged = journal.find_damaged_line(view) or (not entries and view.read(journal.PATH) is not None)
+    return bool(is_damaged) and is_own(view.read(kubelet_service.FLAGS) or b"")
 
 
 def require_none(view: HostView, machine: str = "this machine", hint: str = "") -> None:

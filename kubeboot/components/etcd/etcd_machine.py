@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kubeboot import render
+from kubeboot.components.cluster import settings_copy
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.credentials import certificates, shared_certs
 from kubeboot.config import etcd_access
@@ -42,15 +43,22 @@ def description_step(spec: ClusterSpec, node: NodeSettings) -> Step:
         title="Record the shared settings of etcd machines",
         on=node.name,
         path=DESCRIPTION,
-        data=render.dump(etcd_access.recorded_settings(spec)).encode(),
+        data=_dump(spec),
         mode=0o600,
     )
 
 
 def read_description(view: HostView) -> ClusterSpec | None:
-    """Return the recorded shared settings, or None if this is not a dedicated etcd machine."""
-    data = view.read(DESCRIPTION)
-    return None if data is None else etcd_access.load_shared_settings(render.load(data), DESCRIPTION)
+    """Return the recorded settings, or None if they are damaged or this is not a dedicated etcd machine."""
+    return settings_copy.read(view, DESCRIPTION, _parse, _dump)
+
+
+def _parse(data: bytes) -> ClusterSpec:
+    return etcd_access.load_shared_settings(render.load(data), DESCRIPTION)
+
+
+def _dump(spec: ClusterSpec) -> bytes:
+    return render.dump(etcd_access.recorded_settings(spec)).encode()
 
 
 def initial_peers(view: HostView) -> tuple[str, ...]:

@@ -34,7 +34,7 @@ class RemoveUnusedFiles(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         """Also remove empty directories: a registry's directory would hide containerd's `_default`."""
-        recorded = [undo for _, undo in journal.read_undos(target.host)]
+        recorded = [undo for _, undo in journal.read_intact_undos(target.host)]
         for undo in self._unused(target.view):
             undo_change(undo, target)
             if (directory := RemoveDir(posixpath.dirname(undo.path))) in recorded:
@@ -44,7 +44,7 @@ class RemoveUnusedFiles(Step):
         """The API server's manifest is recorded for a step that restarts it, but is not that step's file."""
         undos = [
             undo
-            for step, undo in journal.read_undos(view.host)
+            for step, undo in journal.read_intact_undos(view.host)
             if step.startswith(_OPTIONAL_STEPS) and step not in self.planned
             if isinstance(undo, RemovePath | RestoreFile) and undo.path != restarts.API_SERVER
         ]

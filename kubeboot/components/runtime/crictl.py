@@ -35,7 +35,7 @@ def is_user_managed(host: HostView, path: str) -> bool:
     if path == CONFIG and (written := journal.read_written(host).get(path)):
         is_damaged = b"\0" in (host.read(path) or b"")
         return not is_damaged and detect.in_file(host, path, written) is not None
-    return all(undo != RemovePath(path) for _, undo in journal.read_undos(host))
+    return all(undo != RemovePath(path) for _, undo in journal.read_intact_undos(host))
 
 
 class EnsureCrictl(artifacts.EnsureBinary):
