@@ -75,4 +75,4 @@ def test_nothing_is_disrupted_on_the_word_of_a_lagging_cache(lag: float) -> None
     with faults.injected(plan):
         result = cluster.run("os reboot --yes --limit w-1", listen=at("draining", fail))
     assert plan.lags_from is not None and result.code
-    assert cluster.serving("web") == len(last) and not result.disrupted("reboot")
+    assert result.replicas("web").lowest == len(last) and not result.disrupted("reboot")

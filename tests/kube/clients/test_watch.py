@@ -67,10 +67,26 @@ def test_a_watch_that_fails_changes_nothing_and_may_be_repeated(broken: Reply) -
     assert caught.value.is_temporary and pods.items == {"a": "5"}
 
 
+def test_the_cache_proves_its_revision_on_the_connection_of_the_watch() -> None:
+    with talking(in_turn(listed(5, "a"), listed(9), events())) as (api, server):
+        assert mirror(api).fetch("9").is_current
+    proof, watch = server.requests[1:]
+    query = dict(parse_qsl(proof.path.partition("?")[2]))
+    assert query == {"limit": "1", "resourceVersion": "9", "resourceVersionMatch": "NotOlderThan"}
+    assert "watch=true" in watch.path and proof.connection == watch.connection
+
+
+def test_the_silence_of_a_lagging_cache_is_no_answer() -> None:
+    answers = (listed(5, "a"), failure(504, "Timeout: Too large resource version: 9, current: 5"), events())
+    with talking(in_turn(*answers)) as (api, _), pytest.raises(errors.KubebootError) as caught:
+        mirror(api).fetch("9")
+    assert caught.value.is_temporary
+
+
 @pytest.mark.parametrize(
     ("count", "revision", "is_current"), [(3, 900, True), (400, 900, False), (400, 405, True)]
 )
 def test_a_long_backlog_may_have_been_cut_off(count: int, revision: int, is_current: bool) -> None:
     backlog = events(*(("MODIFIED", pod("a", 6 + number)) for number in range(count)))
-    with talking(in_turn(listed(5, "a"), backlog)) as (api, _):
+    with talking(in_turn(listed(5, "a"), listed(revision), backlog)) as (api, _):
         assert mirror(api).fetch(str(revision)).is_current is is_current
