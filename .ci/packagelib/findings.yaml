@@ -218,7 +218,8 @@
       EtcdLeader: etcd has no leader, because a majority of its members does not respond.
       EtcdQuorum: The files of all machines show that etcd has no quorum. The finding names the missing members, and what helps.
       EtcdDisputed: The machines hold different etcd clusters, and no restore or recovery explains that.
-      EtcdDropped: The machine has the data of a member that was dropped. Reset it before it runs again.
+      EtcdDropped: The machine has the data of a member that was dropped. Set that aside, so that it can join again.
+      EtcdDamaged: A member cannot start with its data. `up` sets that aside, and replaces the member.
       OtherRun: The API is down while another run has locked a machine.
       EtcdLearner: A member is joining etcd, or its join did not finish.
       EtcdData: etcd waits, because its data is missing, not mounted or outdated.

@@ -20,7 +20,7 @@ _COMMANDS = {
         "init", "join", "reset", "up", "down", "adopt", "restore", "node remove",
         "upgrade apply", "upgrade abort", "upgrade node", "os upgrade", "os reboot",
         "token create", "token delete", "certs rotate-ca", "certs upload", "certs renew",
-        "etcd init", "etcd join", "etcd remove", "etcd snapshot restore", "etcd recover",
+        "etcd init", "etcd join", "etcd remove", "etcd snapshot restore", "etcd recover", "etcd set-aside",
         "addon enable", "addon disable", "access issue", "access revoke", "verify",
     ),
     Effect.SESSION: ("exec", "ssh", "cp", "open"),

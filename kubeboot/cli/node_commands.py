@@ -7,7 +7,7 @@ from kubeboot import system
 NODE_COMMANDS = frozenset({
     "init", "join", "reset", "preflight", "upgrade node", "certs upload", "certs renew", "certs status",
     "etcd init", "etcd join", "etcd remove", "etcd recover", "etcd export", "etcd status",
-    "etcd snapshot save", "etcd snapshot list", "etcd snapshot restore", "node remove",
+    "etcd snapshot save", "etcd snapshot list", "etcd snapshot restore", "etcd set-aside", "node remove",
 })  # fmt: skip
 _OVER_SSH = {
     **dict.fromkeys(("init", "join", "etcd init", "etcd join"), "up"),

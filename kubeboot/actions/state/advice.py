@@ -1,6 +1,7 @@
 """The messages for the states that `up` cannot repair by itself.
 
-No hint may destroy the last copy of data or of a key, or switch on a member that was dropped.
+No hint may destroy the last copy of data or of a key, or switch on a member that was dropped. Only the
+operator's choice between two clusters may end a quorum.
 """
 
 from __future__ import annotations
@@ -8,8 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from kubeboot import errors
+from kubeboot.actions.etcd.local import RepairUnfinished
 from kubeboot.actions.state.holding import ETCD, Holding, Past, Program
+from kubeboot.actions.state.lineage import Side
 from kubeboot.actions.state.verdict import State, Unread, Verdict
+from kubeboot.components.etcd import set_aside
+from kubeboot.components.etcd.repair_stage import Stage
 from kubeboot.kube.objects.names import shortened
 
 RESTORE = "restore a backup with `kubeboot restore FILE`"
@@ -25,7 +30,7 @@ def refusal(verdict: Verdict, nodes: Sequence[str] = ()) -> errors.KubebootError
     `nodes` are the listed workers and load balancers that belong to a cluster.
     """
     if verdict.state is State.UNFINISHED:
-        return verdict.evidence.unfinished
+        return _unfinished(verdict)
     if verdict.state is State.UNREAD:
         return _unread(verdict, nodes)
     explain = {State.NO_QUORUM: _no_quorum, State.LOST: _lost, State.DISPUTED: _disputed}.get(verdict.state)
@@ -64,8 +69,7 @@ def _describe(verdict: Verdict, available: Iterable[str] = ()) -> str:
         if each.name in verdict.dropped:
             lines[each.name] = f"its member was dropped{_cause_of_drop(verdict)}"
         elif each.name not in available and (each.name in verdict.voters or not verdict.voters):
-            absence = each.missing.message if each.missing else f"it has no etcd data in {each.data_dir}"
-            lines[each.name] = (each.obstacle or "it has the data") if each.data else absence
+            lines[each.name] = (each.obstacle or "it has the data") if each.data else each.absence
     lines |= {each.name: _reason(each) for each in verdict.evidence.unread}
     return "".join(f"\n  {name}: {text}" for name, text in sorted(lines.items()))
 
@@ -179,17 +183,70 @@ def _lost(verdict: Verdict) -> errors.KubebootError:
     return errors.Unreachable(message, hint=hint, reason=_NO_CONTROL_PLANE)
 
 
+def _unfinished(verdict: Verdict) -> errors.KubebootError | None:
+    """The repair must be finished or abandoned before one of two clusters can be chosen."""
+    error, serving = verdict.evidence.unfinished, serving_sides(verdict)
+    if error is None or len(serving) < 2:
+        return error
+    message = f"{_describe_split(serving)}; {error.message}"
+    return errors.Occupied(message, hint=error.hint, reason=error.reason, host=error.host)
+
+
+def serving_sides(verdict: Verdict) -> list[Side]:
+    """Return the clusters that accept writes."""
+    return [side for side in verdict.sides if side.serves and not all(map(_is_closed, side.machines))]
+
+
+def _is_closed(machine: Holding) -> bool:
+    """Until its point of no return, the member of a repair serves no API server."""
+    error = machine.unfinished
+    return isinstance(error, RepairUnfinished) and error.repair.stage is not Stage.FINAL
+
+
+def _describe_split(serving: Sequence[Side]) -> str:
+    places = ", and ".join(f"one on {', '.join(side.names)}" for side in serving)
+    count = "two" if len(serving) == 2 else len(serving)
+    return f"{count} clusters serve, and each accepts writes that no other has: {places}"
+
+
 def _disputed(verdict: Verdict) -> errors.KubebootError:
-    directory = next(each.data_dir for each in verdict.holders if each.data)
+    serving = serving_sides(verdict)
+    if len(serving) > 1:
+        message = _describe_split(serving)
+    else:
+        state = f"the one on {', '.join(serving[0].names)} serves" if serving else "none serves"
+        message = f"the machines hold different etcd clusters, of which {state}"
+    choices = [side for side in verdict.sides if not _is_leftover(side, verdict)]
     return errors.Occupied(
-        "the machines hold different etcd clusters, and no restore or recovery in their journals decides "
-        f"between them{UNCHANGED}{''.join(_sides(verdict.holders))}",
-        hint="decide which side has the cluster's data: a member that has started empty lists only itself; "
-        "on each machine of the other side, set the data aside with `sudo sh -c 'systemctl stop kubelet; "
-        f"pkill -x etcd; pkill -9 -x kube-apiserver; mv -T {directory}/member {directory}/set-aside'`; then "
-        f"{AGAIN}, which lets them join again",
+        f"{message}{UNCHANGED}{''.join(_sides(verdict.holders))}",
+        hint="; ".join(_keep(side, verdict) for side in choices),
         reason="KB_ETCD_DISPUTED",
     )
+
+
+def _is_leftover(side: Side, verdict: Verdict) -> bool:
+    """Return whether keeping a side would trade a working cluster for a minority.
+
+    A single member is no proof of a working cluster unless it was restored: it may have started empty.
+    """
+    unread = sum(any(m.is_listed_as(voter) for m in verdict.evidence.unread) for voter in side.known.voters)
+    if side.serves or side.is_majority(side.machines, unread):
+        return False
+    return any(each.repaired_at or len(each.known.voters) > 1 for each in verdict.sides if each.serves)
+
+
+def _keep(side: Side, verdict: Verdict) -> str:
+    """Return how to keep one side. Clients that have seen a higher revision wait for it without an error."""
+    others = [each for each in verdict.sides if each != side]
+    names = (name for each in others for name in each.names)
+    commands = ", ".join(f"run `{set_aside.COMMAND}` on {name}" for name in names)
+    hint = f"to keep {', '.join(side.names)}, {commands}, and then {AGAIN}"
+    if any(each.repaired_at > side.repaired_at for each in others):
+        hint += (
+            ", and finally run `kubeboot os reboot --no-drain`, because programs that have used the other "
+            "cluster miss changes until they restart"
+        )
+    return hint
 
 
 def _sides(machines: Iterable[Holding]) -> Iterator[str]:
@@ -203,6 +260,14 @@ def _sides(machines: Iterable[Holding]) -> Iterator[str]:
                 f"\n  {each.name}: etcd cluster {int(data.cluster_id or 0):x}, log entry {data.known.entry}, "
                 f"members {members}{repair}"
             )
+
+
+def damaged_member(machine: Holding) -> errors.KubebootError:
+    """Return the report on a member that cannot start with its data, in a cluster that has a quorum."""
+    return errors.KubebootError(
+        f"{machine.name} needs a new etcd member: {machine.absence}",
+        hint="run `kubeboot up`, which sets the data aside and copies it from the other members",
+    )
 
 
 def may_have_keys(verdict: Verdict) -> list[str]:
@@ -249,10 +314,13 @@ def unconfirmed(verdict: Verdict) -> errors.Unreachable:
 
 def dropped_member(verdict: Verdict, name: str) -> errors.Occupied:
     """Return the error for a machine that still has the data of a former member."""
+    is_running = any(m.name == name and m.programs.get(ETCD) is Program.RUNNING for m in verdict.holders)
+    state = (
+        "its etcd runs with the former data, but has no quorum" if is_running else "its etcd is not started"
+    )
     return errors.Occupied(
-        f"{name} is not a member of etcd, because it was dropped{_cause_of_drop(verdict)}; it is not started "
-        "with its outdated data",
-        hint=f"run `sudo kubeboot reset --force` on {name}, and then {AGAIN}, which lets it join again",
+        f"{name} is not a member of etcd, because it was dropped{_cause_of_drop(verdict)}; {state}",
+        hint=f"run `{set_aside.COMMAND}` on {name}, which keeps its data, and then {AGAIN}",
         reason="KB_ETCD_REMOVED",
     )
 
@@ -264,7 +332,7 @@ def unread_outsiders(verdict: Verdict) -> Iterator[tuple[Unread, str]]:
         if each.role == role and not any(map(each.is_listed_as, known.members)):
             hint = (
                 f"keep {each.name} switched off, because its etcd member was dropped"
-                f"{_cause_of_drop(verdict)}; reinstall it, or take it out of the inventory and run "
-                "`kubeboot up --yes`"
+                f"{_cause_of_drop(verdict)}; take it out of the inventory and run `kubeboot up --yes`, "
+                "and reinstall it once you no longer need the data on its disk"
             )
             yield each, hint

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable, Iterator
 
 from kubeboot import unknown
@@ -10,15 +9,13 @@ from kubeboot.actions.state import history
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
-from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.components.etcd import etcd_machine, local_member, stored_members
 from kubeboot.components.etcd.stacked_etcd import EnsureEtcd
 from kubeboot.config.versions import numbers
 from kubeboot.engine import journal, last_working
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.undo import RemoveImage
 from kubeboot.host.api import HostView
-from kubeboot.host.open_file import open_file
-from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.steps.artifacts import EnsureBinary
 
 
@@ -52,11 +49,7 @@ def find_binaries(whole: Plan, host: HostView) -> Iterator[tuple[str, str]]:
 
 def read_data_version(host: HostView, data_dir: str) -> str:
     """Return the version of a member's data, such as `3.6.0`, which is that of the oldest member; or ""."""
-    path = local_member.database_path(data_dir)
-    if file := open_file(host, path):
-        with contextlib.suppress(etcd_snapshot.InvalidDatabase):
-            return etcd_snapshot.read_cluster_version(file, path)
-    return ""
+    return stored_members.read_version(host, data_dir)
 
 
 def _image_of(host: HostView, name: str) -> str:

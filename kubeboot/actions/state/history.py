@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot.components.etcd import local_member, repair, stacked_etcd
-from kubeboot.host.api import HostView
-from kubeboot.host.open_file import open_file
-from kubeboot.kube.etcd import etcd_snapshot
+from kubeboot.components.etcd import joining_member, local_member, repair, set_aside, stacked_etcd
 
 Entry = Mapping[str, Any]
 _REPAIRS = {"etcd-snapshot-restore": "etcd snapshot restore", "etcd-recover": "etcd recover"}
@@ -26,26 +22,30 @@ class Repair:
     at: str
     has_restored_data: bool = False
     """Whether the present data comes from a restore. An empty etcd may have the same IDs and members."""
+    has_rejoined: bool = False
+    """Whether the machine has since got its data from other members."""
 
 
 def find_repair(entries: Iterable[Entry]) -> Repair | None:
-    """Return the latest repair that got as far as stopping etcd."""
-    found = [
-        Repair(_REPAIRS[run], entry.get("at", ""))
-        for run, entry in _with_runs(entries)
-        if run in _REPAIRS and (_writes_manifest(entry) or str(entry.get("step")).endswith("/note"))
-    ]
-    return found[-1] if found else None
-
-
-def confirm(found: Repair | None, host: HostView, data_dir: str) -> Repair | None:
-    """Add to a journalled repair whether the data has the revision to which a restore raises it."""
-    path = local_member.database_path(data_dir)
-    if found and (file := open_file(host, path)):
-        with contextlib.suppress(etcd_snapshot.InvalidDatabase):
-            is_raised = etcd_snapshot.revision_in(file, path) >= repair.UNSEEN_REVISIONS
-            return dataclasses.replace(found, has_restored_data=is_raised)
+    """Return the latest repair that got as far as stopping etcd, and was neither abandoned nor set aside."""
+    found = before = None
+    for run, entry in _with_runs(entries):
+        step = str(entry.get("step"))
+        if run in _REPAIRS and (step.endswith("/note") or _writes_manifest(entry)):
+            before = found if step.endswith("/note") else before
+            found = Repair(_REPAIRS[run], entry.get("at", ""))
+        elif step == "undo/begun":
+            found = before
+        elif step == set_aside.STEP:
+            found = before = None
+        elif found and step == joining_member.LEARNER:
+            found = dataclasses.replace(found, has_rejoined=True)
     return found
+
+
+def confirm(found: Repair | None, revision: int) -> Repair | None:
+    """Add to a journalled repair whether the data has the revision to which a restore raises it."""
+    return found and dataclasses.replace(found, has_restored_data=revision >= repair.UNSEEN_REVISIONS)
 
 
 def configured_at(entries: Iterable[Entry]) -> str:

@@ -15,8 +15,16 @@ from kubeboot.actions.state.history import Repair
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane import api_server_pause, control_plane_pods
 from kubeboot.components.etcd import data as etcd_data
-from kubeboot.components.etcd import etcd_machine, external_etcd, local_member, stacked_etcd, stored_members
+from kubeboot.components.etcd import (
+    etcd_machine,
+    external_etcd,
+    local_member,
+    member_damage,
+    stacked_etcd,
+    stored_members,
+)
 from kubeboot.components.etcd.data import MissingData
+from kubeboot.components.etcd.member_damage import Damage
 from kubeboot.components.etcd.stored_members import StoredMembers
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.config.node import Role
@@ -84,6 +92,10 @@ class Holding(Listed):
     data: StoredMembers | None = None
     missing: MissingData | None = None
     """Why the data that its member last used is not there."""
+    damage: Damage | None = None
+    """Why its member cannot start with its files. It then has no `data`, unless that `is_relative`."""
+    has_leader: bool = False
+    """Whether its member has reported a leader. It is asked only if the machines hold different clusters."""
     is_claimed: bool = True
     """Whether etcd's manifest or the marker's symlink shows that the data is this machine's."""
     repair: Repair | None = None
@@ -119,20 +131,37 @@ class Holding(Listed):
         """Whether its data is missing in a way that only the operator can resolve."""
         return self.missing is not None and not self.missing.is_replaceable
 
+    @property
+    def absence(self) -> str:
+        """Why it has no usable data."""
+        if self.missing:
+            return self.missing.message
+        if self.damage:
+            return f"etcd's data is damaged: {self.damage.cause}"
+        return f"it has no etcd data in {self.data_dir}"
+
     def may_run(self, program: str) -> bool:
         """Return whether the program runs, or may start without a repair."""
-        return self.programs.get(program, Program.STOPPED) is not Program.STOPPED
+        state = self.programs.get(program, Program.STOPPED)
+        is_hopeless = program == ETCD and self.damage is not None and not self.data
+        return state is Program.RUNNING or (state is Program.STARTING and not is_hopeless)
 
 
 def read(host: HostView, facts: Facts, listed: Listed, peer: Holding | None = None) -> Holding:
     """Read a machine. The settings of a `peer` with the same role say where to look if it has none."""
     found = batch_reads.fetch_and_read(host, lambda: _read_files(host, facts, listed, peer))
     stored = None if found.external or found.missing else stored_members.read(host, found.data_dir)
+    damage = Damage(found.missing.message) if found.missing and found.missing.lacks_log else None
+    if stored and stored.damage:
+        damage = Damage(stored.damage, stored.id)
+    elif stored and found.programs[ETCD] is Program.STARTING:
+        damage = member_damage.find_reported(host, stored.id)
     return dataclasses.replace(
         found,
-        data=stored,
+        data=stored if not damage or damage.is_relative else None,
+        damage=damage,
         past=Past.SERVED if stored else found.past,
-        repair=history.confirm(found.repair, host, found.data_dir) if stored else found.repair,
+        repair=history.confirm(found.repair, stored.revision) if stored else found.repair,
     )
 
 

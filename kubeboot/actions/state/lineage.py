@@ -8,9 +8,9 @@ its URL, so one that has started without its data has the same IDs again, and li
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
-from kubeboot.actions.state.holding import Holding
+from kubeboot.actions.state.holding import ETCD, Holding, Program
 from kubeboot.components.etcd.stored_members import StoredMembers
 from kubeboot.kube.etcd.etcd_snapshot import Membership
 
@@ -24,10 +24,55 @@ class Lineage:
     known: Membership = dataclasses.field(default_factory=Membership)
 
 
+@dataclasses.dataclass(frozen=True)
+class Side:
+    """The machines that hold the data of one etcd cluster, and the newest member list among them."""
+
+    machines: tuple[Holding, ...]
+    known: Membership
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return tuple(each.name for each in self.machines)
+
+    @property
+    def serves(self) -> bool:
+        """Whether it has a quorum now. A running majority counts, because it may be electing its leader."""
+        running = [each for each in self.machines if each.programs.get(ETCD) is Program.RUNNING]
+        return any(each.has_leader for each in running) or self.is_majority(running)
+
+    @property
+    def repaired_at(self) -> str:
+        """The time of the restore or recovery from which its data comes, or ""."""
+        repairs = (each.repair for each in self.machines if each.repair)
+        return max((each.at for each in repairs if each.has_restored_data), default="")
+
+    def is_majority(self, machines: Sequence[Holding], others: int = 0) -> bool:
+        """Return whether these of its machines, and a number of other voters, are a quorum."""
+        ids = {each.data.id for each in machines if each.data}
+        return 2 * (sum(member.id in ids for member in self.known.voters) + others) > len(self.known.voters)
+
+
+def divide(machines: Sequence[Holding]) -> Iterator[Side]:
+    """Group the machines that have data by their clusters, regardless of any journal."""
+    rest = {each.name: each.data for each in machines if each.data}
+    while rest:
+        first = max(rest, key=lambda name: rest[name].known.entry)
+        newest = rest[first]
+        names = {
+            first,
+            *(n for n, data in rest.items() if data.id in newest.known.ids and _lags(data, newest)),
+        }
+        yield Side(tuple(each for each in machines if each.name in names), newest.known)
+        rest = {name: data for name, data in rest.items() if name not in names}
+
+
 def trace(machines: Sequence[Holding]) -> Lineage | None:
     """Return the lineage of the machines that run etcd, or None if they disagree."""
     held = {each.name: each.data for each in machines if each.data}
-    outdated = tuple(each for each in machines if each.data and _predates_lost_repair(each, machines))
+    serving = {name for side in divide(machines) if side.serves for name in side.names}
+    idle = (each for each in machines if each.data and each.name not in serving)
+    outdated = tuple(each for each in idle if _predates_lost_repair(each, machines))
     rest = [each for each in machines if each.data and each not in outdated]
     for newest in sorted((held[each.name] for each in rest), key=lambda data: -data.known.entry):
         if not newest.known.members:
@@ -81,4 +126,4 @@ def _has_dropped(repaired: Holding, other: Holding) -> bool:
 def _predates_lost_repair(machine: Holding, machines: Sequence[Holding]) -> bool:
     """Return whether a machine has not been set up since a repair on another one, which has lost its data."""
     repairs = (each.repair for each in machines if each.repair and not each.data)
-    return any("" < machine.configured_at < repair.at for repair in repairs)
+    return any("" < machine.configured_at < repair.at for repair in repairs if not repair.has_rejoined)

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from kubeboot import errors
 from kubeboot.actions.machine import unfinished_repair
 from kubeboot.actions.state import lineage, lost_keys
-from kubeboot.actions.state.holding import API_SERVER, ETCD, Holding, Listed, Past
-from kubeboot.actions.state.lineage import Lineage
+from kubeboot.actions.state.holding import API_SERVER, ETCD, Holding, Listed, Past, Program
+from kubeboot.actions.state.lineage import Lineage, Side
 from kubeboot.actions.state.lost_keys import LostKeys
 from kubeboot.kube.etcd.etcd_api import Member
 
@@ -43,8 +43,13 @@ class Evidence:
         A quorum of etcd is not enough: the first control plane would create new keys for the restored data.
         """
         can_join = self.has_quorum and (self.has_served or bool(self.unread))
-        found = filter(None, (each.unfinished for each in self.read))
+        found = (self._advise(each, each.unfinished) for each in self.read if each.unfinished)
         return next((e for e in found if not can_join or unfinished_repair.holds_manifests(e)), None)
+
+    def _advise(self, repairer: Holding, error: errors.Occupied) -> errors.Occupied:
+        running = (each for each in self.read if each.programs.get(ETCD) is Program.RUNNING)
+        others = (m for m in running if m is not repairer and not (m.data and m.data.is_removed))
+        return unfinished_repair.with_returned(error, (each.name for each in others))
 
 
 class State(enum.Enum):
@@ -65,7 +70,10 @@ class State(enum.Enum):
     LOST = enum.auto()
     """No machine that was read has the data. Unless one returns, only a restore helps."""
     DISPUTED = enum.auto()
-    """The machines hold different clusters, and only the operator can decide between them."""
+    """The machines hold different clusters, and only the operator can decide between them.
+
+    A restore or recovery decides too, unless the members that it has dropped serve again.
+    """
 
 
 @dataclasses.dataclass(frozen=True)
@@ -82,6 +90,11 @@ class Verdict:
     keys: LostKeys = dataclasses.field(default_factory=LostKeys)
 
     @property
+    def sides(self) -> tuple[Side, ...]:
+        """The clusters whose data the machines hold."""
+        return tuple(lineage.divide(self.holders))
+
+    @property
     def dropped(self) -> frozenset[str]:
         """The machines whose data belongs to a former member. They must not be started."""
         return frozenset(each.name for each in self.lineage.dropped)
@@ -94,7 +107,7 @@ class Verdict:
 
     @property
     def emptied(self) -> tuple[Holding, ...]:
-        """The machines that have lost their data, and can get it from a quorum."""
+        """The machines whose data is lost or damaged, and that can get it from a quorum."""
         used = (each for each in self.holders if each.past in (Past.SERVED, Past.CREATING))
         return tuple(each for each in used if not (each.data or each.is_blocked))
 
@@ -141,6 +154,9 @@ class Verdict:
 
 def decide(evidence: Evidence) -> Verdict:
     """Return the cluster's state."""
+    if evidence.has_quorum:  # A member that conflicts with the leader cannot start for as long as that leads.
+        read = (dataclasses.replace(each, data=None) if each.damage else each for each in evidence.read)
+        evidence = dataclasses.replace(evidence, read=tuple(read))
     machines: tuple[Listed, ...] = (*evidence.read, *evidence.unread)
     planes = [each for each in evidence.read if each.role == "control_plane"]
     role = "etcd" if any(each.role == "etcd" for each in machines) else "control_plane"
@@ -149,7 +165,7 @@ def decide(evidence: Evidence) -> Verdict:
     if evidence.unfinished:
         return Verdict(State.UNFINISHED, evidence, holders)
     found = lineage.trace(holders)
-    if found is None:
+    if found is None or any(side.serves for side in lineage.divide(found.dropped)):
         return Verdict(State.DISPUTED, evidence, holders)
     unread = () if is_users else tuple(each for each in evidence.unread if each.role == role)
     verdict = Verdict(State.RUNNING, evidence, holders, found, _find_voters(found, holders, unread))
@@ -167,7 +183,7 @@ def _find_state(verdict: Verdict, *, is_users: bool) -> State:
     if evidence.has_quorum:
         # A member keeps running for a while after its files were deleted.
         has_others = bool(verdict.absent) and not any(each.repair for each in verdict.holders)
-        is_doomed = not (current or has_others) and all(each.missing for each in verdict.holders)
+        is_doomed = not (current or has_others) and all(m.missing or m.damage for m in verdict.holders)
         return State.LOST if is_doomed or (verdict.dropped and not current) else State.RUNNING
     if not current:
         return State.LOST

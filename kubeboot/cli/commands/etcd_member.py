@@ -1,4 +1,4 @@
-"""kubeboot etcd init, join, export, remove: etcd on dedicated machines."""
+"""kubeboot etcd init, join, export, remove and set-aside: the commands for single members."""
 
 from __future__ import annotations
 
@@ -207,4 +207,33 @@ def remove(ctx: click.Context, name: str, yes: bool, dry_run: bool) -> int:
     if not dry_run:
         text = f"{name} is no longer a member of etcd, which has {result.voters} members"
         command_output.print_result(current_runtime(ctx), "EtcdMachine", _data(result), text)
+    return 0
+
+
+@click.command(
+    cls=Command,
+    name="set-aside",
+    help="stop this machine's etcd member and set its data aside, so that the machine can join again",
+    examples=("sudo kubeboot etcd set-aside --dry-run", "sudo kubeboot etcd set-aside"),
+)
+@options.dry_run_option
+@click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
+@click.pass_context
+def set_aside(ctx: click.Context, yes: bool, dry_run: bool) -> int:
+    """Move the data, and print where it is."""
+    from kubeboot.actions.etcd import set_aside as action
+    from kubeboot.actions.removal import reset
+
+    if not dry_run:
+        question = f"stop this machine's etcd member of {reset.describe_cluster()}, and set its data aside"
+        prompt.confirm_at_terminal(current_runtime(ctx), question, yes=yes)
+    with command_output.open_output(ctx, dry_run=dry_run) as emit:
+        result = action.run(emit, dry=dry_run)
+    if not dry_run:
+        text = printable.lines(
+            f"the etcd data is kept in {result.backup}" if result.backup else "this machine has no etcd data",
+            "to let the machine join again, run `kubeboot up`, or the machine's join command",
+        )
+        data = {"changed": result.changed, "backup": result.backup or None}
+        command_output.print_result(current_runtime(ctx), "EtcdSetAside", data, text)
     return 0

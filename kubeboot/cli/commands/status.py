@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kubeboot.preflight.model import Finding
 
 _Rows = Sequence[Sequence[str]]
+_THIS_MACHINE = "this machine"
 
 
 @click.command(
@@ -42,9 +43,11 @@ def status(ctx: click.Context, /, **_: object) -> int:
     runtime = command_output.open_log(ctx)
     selection = Selection(ctx, waits=False)
     cluster, machine = _read(selection)
-    findings = () if cluster.healthy else _compare_machines(selection, cluster, machine, runtime.say)
+    findings = _compare_machines(selection, cluster, machine, runtime.say)
+    is_healthy = cluster.healthy and not findings
     data = {
         **_data(cluster),
+        "healthy": is_healthy,
         "findings": list(map(results.finding_data, findings)),
         "context": selection.context,
     }
@@ -53,7 +56,7 @@ def status(ctx: click.Context, /, **_: object) -> int:
     command_output.print_output(
         runtime, "Status", data, lambda: printable.blocks(*causes, _text(cluster, machine, merges=merges))
     )
-    return 0 if cluster.healthy else 1
+    return 0 if is_healthy else 1
 
 
 def _read(selection: Selection) -> tuple[Status, str]:
@@ -75,14 +78,18 @@ def _read(selection: Selection) -> tuple[Status, str]:
     if problem is not None:
         return Status(problem=problem), ""
     if remote:
+        if remote.host:
+            selection.survey()  # It reads the other machines meanwhile.
         return read_status(remote.host, remote.api, now), remote.host.name if remote.host else ""
-    return read_status(selection.host, selection.local_api(), now), "this machine"
+    return read_status(selection.host, selection.local_api(), now), _THIS_MACHINE
 
 
 def _compare_machines(
     selection: Selection, cluster: Status, machine: str, say: Callable[[str], None]
 ) -> tuple[Finding, ...]:
-    """Return what the files of the control planes and etcd machines show about an unhealthy cluster."""
+    """Return what the control planes and etcd machines hold. One of two clusters can look healthy."""
+    if cluster.healthy and machine in ("", _THIS_MACHINE):
+        return ()
     if not (machine or (cluster.problem and selection.context is not None)):
         return ()
     survey = selection.survey()
@@ -97,7 +104,6 @@ def _compare_machines(
 
 def _data(cluster: Status) -> dict[str, Any]:
     return {
-        "healthy": cluster.healthy,
         "problem": cluster.problem,
         "nodes": [dataclasses.asdict(node) for node in cluster.nodes],
         "pods": [dataclasses.asdict(pod) for pod in cluster.pods],
@@ -131,7 +137,7 @@ def _snapshot_data(snapshot: SnapshotStatus) -> dict[str, Any]:
     }
 
 
-def _text(cluster: Status, machine: str = "this machine", *, merges: bool = False) -> str:
+def _text(cluster: Status, machine: str = _THIS_MACHINE, *, merges: bool = False) -> str:
     nodes: _Rows = [(n.name, n.role, _ready(n), n.version, n.address, n.runtime) for n in cluster.nodes]
     pods: _Rows = [
         (f"{p.namespace}/{p.name}", p.node, _yes_or_no(p.ready), str(p.restarts), p.detail)

@@ -159,23 +159,24 @@ class EndStaticPods(Step):
     def apply(self, target: Target, values: Values) -> None:
         if self.marks_pause:
             target.host.write(KUBELET_PAUSED, b"", 0o600)
-        self._end(target.host, self.names)
+        end_static_pods(target.host, self.names)
 
     def before_restore(self, target: Target) -> None:
         """Stop the pods, now including the API server: the previous kubelet would also start them twice."""
-        self._end(target.host, self.names | {NAME})
+        end_static_pods(target.host, self.names | {NAME})
 
-    def _end(self, host: HostTarget, names: frozenset[str]) -> None:
-        """The API server exits first, because its shutdown hangs for minutes without etcd.
 
-        The stopped kubelet enforces no grace period, so a process that exceeds it is killed here.
-        """
-        host.stop(restarts.KUBELET_UNIT)
-        for programs, grace in ((names & {NAME}, _SHUTDOWN), (names - {NAME}, _LONGEST)):
-            for number in (signal.SIGTERM, signal.SIGKILL):
-                for pid in static_pod_pids(host, programs):
-                    host.kill(pid, number)
-                wait_for_exit(host, programs, grace)
+def end_static_pods(host: HostTarget, names: frozenset[str]) -> None:
+    """Stop the kubelet and these programs, the API server first: its shutdown hangs for minutes without etcd.
+
+    The stopped kubelet enforces no grace period, so a process that exceeds it is killed here.
+    """
+    host.stop(restarts.KUBELET_UNIT)
+    for programs, grace in ((names & {NAME}, _SHUTDOWN), (names - {NAME}, _LONGEST)):
+        for number in (signal.SIGTERM, signal.SIGKILL):
+            for pid in static_pod_pids(host, programs):
+                host.kill(pid, number)
+            wait_for_exit(host, programs, grace)
 
 
 class StartKubelet(Step):

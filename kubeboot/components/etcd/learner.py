@@ -8,7 +8,8 @@ import functools
 from collections.abc import Iterable
 
 from kubeboot import errors, read_only, unknown, waiting
-from kubeboot.components.etcd import local_member, stored_members
+from kubeboot.components.etcd import local_member, member_damage, set_aside, stored_members
+from kubeboot.components.etcd.member_damage import Damage
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.values import Key, Values
 from kubeboot.host import batch_reads
@@ -104,6 +105,8 @@ class AddLearner(Step):
 
     address: str
     data_dir: str
+    damage: Damage | None = None
+    """What the run has already found. The step itself examines only a member that does not run."""
 
     def check(self, view: View, values: Values) -> Check:
         members = view.etcd.members()
@@ -112,20 +115,25 @@ class AddLearner(Step):
             return self._check_new(view.host, members)
         if not member.name:
             return Ok()
+        batch_reads.prefetch(view.host, view.host.processes, lambda: self._has_data(view.host))
         has_data, has_moved = self._has_data(view.host), not member.has_peer(self.address)
         blocked = self._check_moved(view, members, member) if has_moved else None
         if blocked is not None:
             return blocked
+        if damage := self._find_damage(view.host):
+            kept = set_aside.destination(view.host, self.data_dir)
+            why = f"its data is damaged, and is kept in {kept}: {damage.cause}"
+            return Drift(f"replace the etcd member {self.on}: {why}", "change")
         if not has_data:
             old = f", which was at {', '.join(member.peer_urls)}" if has_moved else ""
             return Drift(f"replace the etcd member {self.on}{old}: its data is missing", "change")
         return _correction(member, self._peer_url) if has_moved else Ok()
 
     def _check_new(self, host: HostView, members: Iterable[Member]) -> Check:
-        if host.stat(f"{self.data_dir}/member") is not None:
+        if host.stat(f"{self.data_dir}/member") and self._has_data(host) and not self._find_damage(host):
             return Blocked(
                 f"{self.data_dir} holds the data of a member that was removed from etcd",
-                hint="run `kubeboot reset` on this machine, then join again",
+                hint=f"run `{set_aside.COMMAND}` on {self.on}, and then run the same command again",
                 reason="KB_ETCD_REMOVED",
             )
         return _taken_address(members, self.address) or Drift("add this machine to etcd as a learner")
@@ -144,6 +152,14 @@ class AddLearner(Step):
 
     def _has_data(self, host: HostView) -> bool:
         return stored_members.has_data(host, self.data_dir)
+
+    def _find_damage(self, host: HostView) -> Damage | None:
+        member_id = local_member.read_member_id(host, self.data_dir)
+        if member_id and self.damage and self.damage.member_id == member_id:
+            return self.damage
+        if member_id and member_damage.is_running(host):
+            return None
+        return member_damage.find(host, self.data_dir)
 
     def _copied(self, original: Member) -> Blocked:
         """Return the result for two machines that have the same member's data."""
@@ -188,12 +204,18 @@ class AddLearner(Step):
             old = self._identify(target.host).find_member(members)
             if old is not None and not old.name:
                 return True
-            if old is not None and self._has_data(target.host):
+            is_damaged = self._find_damage(target.host) is not None
+            if old is not None and self._has_data(target.host) and not is_damaged:
                 correct_address(target.etcd, old, self._peer_url)
                 return True
             if old is not None:
+                self._require_quorum(target.etcd, old)
+            if is_damaged:
+                set_aside.move(target.host, self.data_dir)
+            elif target.host.stat(f"{self.data_dir}/member"):
                 target.host.remove_tree(f"{self.data_dir}/member")
-                self._remove(target, old)
+            if old is not None:
+                etcd_api.remove_member(target.etcd, old)
             if target.host.stat(manifest := local_member.manifest_path(local_member.ETCD)):
                 target.host.remove(manifest)  # With its flags, a former first member would found a cluster.
             if any(member.learner for member in members if member != old):
@@ -223,15 +245,15 @@ class AddLearner(Step):
             reason="KB_ETCD_UNHEALTHY",
         )
 
-    def _remove(self, target: Target, member: Member) -> None:
-        problem = etcd_api.quorum_problem(target.etcd, member)
+    def _require_quorum(self, etcd: EtcdView, member: Member) -> None:
+        problem = etcd_api.quorum_problem(etcd, member)
         if problem is not None:
+            down = [m.label for m in etcd.members() if m != member and etcd.health_problem(m) is not None]
             raise errors.KubebootError(
                 f"this machine's old etcd member cannot be replaced: {problem}",
-                hint="first start the members that are down, or remove them with `kubeboot node remove`",
+                hint=f"bring back {', '.join(down) or 'the other members'}; then run the same command again",
                 reason="KB_ETCD_QUORUM",
             )
-        etcd_api.remove_member(target.etcd, member)
 
     def read(self, view: View, key: Key[tuple[Member, ...]]) -> tuple[Member, ...]:
         return view.etcd.members()

@@ -272,8 +272,9 @@ def _find_cluster(
 
 
 def _can_lead(name: str, verdict: Verdict) -> bool:
-    """A member that has lost its data may still run, but is about to be replaced."""
-    return name not in verdict.dropped and all(each.name != name for each in verdict.emptied if each.missing)
+    """A member whose data is lost or damaged may still run, but is about to be replaced."""
+    replaced = (each.name for each in verdict.emptied if each.missing or each.damage)
+    return name not in (*verdict.dropped, *replaced)
 
 
 def _with_api(

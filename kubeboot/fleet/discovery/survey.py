@@ -10,9 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from kubeboot import errors, retries, waiting
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import describe_lock_holder
-from kubeboot.actions.state import holding, verdict
+from kubeboot.actions.state import holding, lineage, verdict
 from kubeboot.actions.state.holding import ETCD, Holding, Listed, Past, Program
 from kubeboot.actions.state.verdict import Evidence, State, Unread, Verdict
+from kubeboot.components.etcd import live_database, local_member, stored_members
 from kubeboot.engine import journal
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector, ConnectResult, map_parallel
 from kubeboot.fleet.access.connected import ConnectedMachine
@@ -97,7 +98,16 @@ class Survey:
         peers = {each.role: each for each in found.values() if each.settings}
         lost = {n: self._machines[n] for n, each in found.items() if not each.settings and each.role in peers}
         again, failed = map_parallel(lost, lambda machine: _read_holding(machine, peers[machine.role]))
-        return _evidence(self._listed, found | again, {**self._failures, **failures, **failed})
+        failures = {**self._failures, **failures, **failed}
+        return _evidence(self._listed, self._with_leaders(found | again), failures)
+
+    def _with_leaders(self, found: dict[str, Holding]) -> dict[str, Holding]:
+        """Ask the running members for their leaders, if there may be more than one cluster."""
+        if len([*lineage.divide([*found.values()])]) < 2:
+            return found
+        running = {name: each for name, each in found.items() if each.programs.get(ETCD) is Program.RUNNING}
+        answers, _ = map_parallel(running, self._knows_leader)
+        return found | {name: dataclasses.replace(found[name], has_leader=answers[name]) for name in answers}
 
 
 def begin(inventory: Inventory, connector: Connector) -> Survey:
@@ -131,6 +141,15 @@ def _read_holding(machine: ConnectedMachine, peer: Holding | None = None) -> Hol
 def _evidence(
     listed: Mapping[str, Machine], found: Mapping[str, Holding], failures: Mapping[str, errors.KubebootError]
 ) -> Evidence:
+    found, failures = dict(found), dict(failures)
+    stored = [each.data for each in found.values() if each.data]
+    for name, each in tuple(found.items()):
+        if each.data and (data := stored_members.with_removed(each.data, stored)):
+            found[name] = dataclasses.replace(each, data=data)
+        elif each.data:
+            failures.setdefault(
+                name, live_database.unsettled(name, local_member.database_path(each.data_dir))
+            )
     read = [name for name in listed if name in found and name not in failures]
     unread = (
         Unread(**vars(_describe(machine)), error=failures.get(name, _TOO_SLOW))

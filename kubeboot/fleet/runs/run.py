@@ -28,7 +28,7 @@ from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import etcd
+from kubeboot.fleet.runs import etcd, server_repairs
 from kubeboot.fleet.runs.disruptions import Disruptions
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
@@ -208,6 +208,8 @@ class FleetRun:
             task = self._with_checkpoint_rule(self.factory.join(machine, cluster))
             self.facts[machine.name] = machine.facts
             self._note_node(task)
+        if self.purpose.changes_settings:
+            task = server_repairs.adapt(task, self.verdict)
         return dataclasses.replace(task, is_down=task.is_member and machine.name in self.verdict.down)
 
     def join_tasks(self, machines: Mapping[str, ConnectedMachine], cluster: Cluster) -> dict[str, Task]:

@@ -1,0 +1,53 @@
+"""Adapts the task of a control plane or an etcd machine to what the verdict has found on it."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from kubeboot.actions.state.holding import ETCD, Program
+from kubeboot.actions.state.verdict import Verdict
+from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.etcd.learner import AddLearner
+from kubeboot.components.kubelet import version_change
+from kubeboot.engine.plan import Plan
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.plans.pause import with_order
+from kubeboot.plans.upgrade import KUBELET
+from kubeboot.steps.artifacts import EnsureBinary
+
+
+def adapt(task: Task, verdict: Verdict) -> Task:
+    """Let a damaged member be replaced, and a server that is down get the cluster's version."""
+    if task.name not in verdict.down:
+        return task
+    plan = task.plan
+    for damage in (each.damage for each in verdict.emptied if each.name == task.name and each.damage):
+        steps = (
+            dataclasses.replace(step, damage=damage) if isinstance(step, AddLearner) else step
+            for step in plan.steps
+        )
+        plan = dataclasses.replace(plan, steps=tuple(steps))
+    if _can_stop(task.name, verdict) and version_change.other_minor(plan, task.machine.host):
+        plan = _with_other_kubelet(plan, task.on)
+    return dataclasses.replace(task, plan=plan)
+
+
+def _can_stop(name: str, verdict: Verdict) -> bool:
+    running = [each.name for each in verdict.holders if each.programs.get(ETCD) is Program.RUNNING]
+    others = [each for each in running if each != name and each not in verdict.dropped]
+    return name not in running or verdict.is_majority(others)
+
+
+def _with_other_kubelet(plan: Plan, node: str) -> Plan:
+    """An upgrade would drain the Node, but waits for a healthy cluster, which needs this server first."""
+    kubelet = next(step for step in plan.steps if isinstance(step, EnsureBinary) and step.id == KUBELET)
+    stop = api_server_pause.EndStaticPods(
+        id="repair/pods-ended",
+        title="Stop the static pods of the former version",
+        on=node,
+        after=frozenset({"artifacts/", "images/"}),
+        replaced=kubelet,
+        names=api_server_pause.OTHERS | {api_server_pause.NAME},
+    )
+    later = dict.fromkeys((KUBELET, "kubelet/inputs", "kubelet/service"), (stop,))
+    return dataclasses.replace(plan, steps=(stop, *with_order(version_change.permit(plan).steps, later)))
