@@ -89,6 +89,6 @@ def _version_of(image: str) -> tuple[int, ...]:
 
 def _list_images(host: HostView) -> Iterable[str]:
     """The journal knows the imported images even while containerd is down."""
-    yield from (undo.name for _, undo in journal.read_undos(host) if isinstance(undo, RemoveImage))
+    yield from (undo.name for _, undo in journal.read_intact_undos(host) if isinstance(undo, RemoveImage))
     images = unknown.attempt(host.images)
     yield from () if isinstance(images, unknown.Unknown) else (image.name for image in images)

@@ -12,7 +12,9 @@ from kubeboot.actions.state import lineage, lost_keys
 from kubeboot.actions.state.holding import API_SERVER, ETCD, Holding, Listed, Past, Program
 from kubeboot.actions.state.lineage import Lineage, Side
 from kubeboot.actions.state.lost_keys import LostKeys
+from kubeboot.components.etcd import local_member, stored_members
 from kubeboot.kube.etcd.etcd_api import Member
+from kubeboot.kube.etcd.etcd_snapshot import Unsettled
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -154,9 +156,7 @@ class Verdict:
 
 def decide(evidence: Evidence) -> Verdict:
     """Return the cluster's state."""
-    if evidence.has_quorum:  # A member that conflicts with the leader cannot start for as long as that leads.
-        read = (dataclasses.replace(each, data=None) if each.damage else each for each in evidence.read)
-        evidence = dataclasses.replace(evidence, read=tuple(read))
+    evidence = _complete(evidence)
     machines: tuple[Listed, ...] = (*evidence.read, *evidence.unread)
     planes = [each for each in evidence.read if each.role == "control_plane"]
     role = "etcd" if any(each.role == "etcd" for each in machines) else "control_plane"
@@ -172,6 +172,25 @@ def decide(evidence: Evidence) -> Verdict:
     servers = (*verdict.startable, *(each for each in verdict.emptied if each.past is Past.SERVED))
     keys = lost_keys.find(servers, found.dropped)
     return dataclasses.replace(verdict, state=_find_state(verdict, is_users=is_users), keys=keys)
+
+
+def _complete(evidence: Evidence) -> Evidence:
+    """Judge each machine's data as far as that depends on the others.
+
+    A member that conflicts with the leader cannot start for as long as that leads. One whose API alone could
+    be read counts as unread if it matters which members it has removed.
+    """
+    held = [each.data for each in evidence.read if each.data]
+    read, unread = [], [*evidence.unread]
+    for each in evidence.read:
+        if not each.data or (each.damage and evidence.has_quorum):
+            read.append(dataclasses.replace(each, data=None))
+        elif data := stored_members.with_removed(each.data, held):
+            read.append(dataclasses.replace(each, data=data))
+        else:
+            listed = {field.name: getattr(each, field.name) for field in dataclasses.fields(Listed)}
+            unread.append(Unread(**listed, error=Unsettled(local_member.database_path(each.data_dir))))
+    return dataclasses.replace(evidence, read=tuple(read), unread=tuple(unread))
 
 
 def _find_state(verdict: Verdict, *, is_users: bool) -> State:

@@ -13,7 +13,6 @@ from kubeboot.actions.machine.run_plan import describe_lock_holder
 from kubeboot.actions.state import holding, lineage, verdict
 from kubeboot.actions.state.holding import ETCD, Holding, Listed, Past, Program
 from kubeboot.actions.state.verdict import Evidence, State, Unread, Verdict
-from kubeboot.components.etcd import live_database, local_member, stored_members
 from kubeboot.engine import journal
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector, ConnectResult, map_parallel
 from kubeboot.fleet.access.connected import ConnectedMachine
@@ -141,15 +140,6 @@ def _read_holding(machine: ConnectedMachine, peer: Holding | None = None) -> Hol
 def _evidence(
     listed: Mapping[str, Machine], found: Mapping[str, Holding], failures: Mapping[str, errors.KubebootError]
 ) -> Evidence:
-    found, failures = dict(found), dict(failures)
-    stored = [each.data for each in found.values() if each.data]
-    for name, each in tuple(found.items()):
-        if each.data and (data := stored_members.with_removed(each.data, stored)):
-            found[name] = dataclasses.replace(each, data=data)
-        elif each.data:
-            failures.setdefault(
-                name, live_database.unsettled(name, local_member.database_path(each.data_dir))
-            )
     read = [name for name in listed if name in found and name not in failures]
     unread = (
         Unread(**vars(_describe(machine)), error=failures.get(name, _TOO_SLOW))
