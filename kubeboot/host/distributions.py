@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
@@ -53,6 +54,22 @@ PACKAGES: Mapping[str, tuple[str | None, str | None, str | None]] = {
     TIME_SERVICE: ("systemd-timesyncd", "chrony", "chrony"),
 }
 """The package that has a command or another feature, in the families of Debian, RHEL and SUSE."""
+
+_VOLUME_TOOLS: Mapping[str, tuple[str, str, str]] = {
+    "mount.nfs": ("nfs-common", "nfs-utils", "nfs-client"),
+    "mount.cifs": ("cifs-utils", "cifs-utils", "cifs-utils"),
+    "mount.ceph": ("ceph-common", "ceph-common", "ceph-common"),
+    "mount.glusterfs": ("glusterfs-client", "glusterfs-fuse", "glusterfs"),
+    "iscsiadm": ("open-iscsi", "iscsi-initiator-utils", "open-iscsi"),
+    "mkfs.xfs": ("xfsprogs", "xfsprogs", "xfsprogs"),
+}
+"""The same for the programs that only some volumes of pods need."""
+_BY_SYSTEM_NAME = (
+    ("debian|ubuntu|raspbian|armbian", "sudo apt-get update && sudo apt-get install --yes"),
+    ("red hat|centos|fedora|rocky|alma|oracle|amazon", "sudo dnf install --assumeyes"),
+    ("suse|sles", "sudo zypper --non-interactive install"),
+)
+"""Words in the PRETTY_NAME of each family, and its command."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -141,6 +158,14 @@ def install_hint(facts: Facts, name: str) -> str:
     if package is None:
         return _with_obstacle(facts, f"install this distribution's package that provides {name}")
     return install_command(facts, package)
+
+
+def volume_tool_hint(system: str, program: str) -> str:
+    """Return how to install a program on a Node, of which only the name of the operating system is known."""
+    for (words, command), package in zip(_BY_SYSTEM_NAME, _VOLUME_TOOLS[program], strict=True):
+        if re.search(words, system, re.IGNORECASE):
+            return f"run `{command} {package}`"
+    return f"install the package that has {program} ({' or '.join(dict.fromkeys(_VOLUME_TOOLS[program]))})"
 
 
 def modules_hint(facts: Facts) -> str:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from typing import Any, NamedTuple
 
-from kubeboot import unknown
+from kubeboot import read_only, unknown
 from kubeboot.components.node.placement import NodeState
 from kubeboot.components.workloads import replicas
 from kubeboot.components.workloads.replicas import Replica, Workload
@@ -27,7 +28,12 @@ _MOST_READ = 50
 """The number of controllers that are read because of their events."""
 _DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 _ADMISSION = "admissionregistration.k8s.io/v1"
+GATEWAY_API = "gateway.networking.k8s.io/v1"
+_AUTOSCALERS = ("autoscaling/v2", "HorizontalPodAutoscaler")
+_INGRESSES = ("networking.k8s.io/v1", "Ingress")
+_GATEWAYS = (GATEWAY_API, "Gateway")
 _LOCAL_PATH = "local-path"
+_PROVISIONER = "volume.kubernetes.io/storage-provisioner"
 _FIXES = {
     r"(exceeded|failed) quota: |insufficient quota": "raise the quota, or adapt the pods' resources to it:"
     " kubectl -n {} describe resourcequota",
@@ -56,6 +62,10 @@ class Survey:
     pending_claims: Sequence[Object]
     failing_deployments: Sequence[Object]
     failed_creations: Sequence[Object]
+    pod_warnings: Sequence[Object]
+    autoscalers: Sequence[Object]
+    ingresses: Sequence[Object]
+    gateways: Sequence[Object]
 
     def is_young(self, obj: Object) -> bool:
         stamp = obj["metadata"].get("creationTimestamp")
@@ -67,7 +77,9 @@ class Survey:
 
 
 def request_webhooks(api: ApiView) -> None:
-    """Let the client learn the paths of the webhooks' API group, which saves the survey a round trip."""
+    """Let the client learn the paths of the webhooks and other kinds, which saves a round trip."""
+    for version, kind in (_AUTOSCALERS, _INGRESSES, _GATEWAYS):
+        read_only.ahead(functools.partial(api.list, version, kind, keep=bool))
     api.list(_ADMISSION, admission.KINDS[0], keep=bool)
 
 
@@ -91,6 +103,8 @@ def begin_survey(api: WatchableApi, pool: Executor) -> Callable[[Sequence[Replic
         "apps/v1", "Deployment", lambda o: object_status.condition_message(o, "ReplicaFailure")
     )
     events = start("v1", "Event", fields="reason=FailedCreate")
+    warnings = start("v1", "Event", lambda o: o["involvedObject"].get("kind") == "Pod", "type=Warning")
+    autoscalers, ingresses, gateways = start(*_AUTOSCALERS), start(*_INGRESSES), start(*_GATEWAYS)
     return lambda pods: Survey(
         api=api,
         young_since=(clock.result() or time.time()) - YOUNG,
@@ -100,6 +114,10 @@ def begin_survey(api: WatchableApi, pool: Executor) -> Callable[[Sequence[Replic
         pending_claims=claims(),
         failing_deployments=deployments(),
         failed_creations=events(),
+        pod_warnings=warnings(),
+        autoscalers=autoscalers(),
+        ingresses=ingresses(),
+        gateways=gateways(),
     )
 
 
@@ -189,6 +207,23 @@ def claims_without_class(survey: Survey) -> Iterator[Finding]:
         lack = f"the StorageClass {wanted} does not exist" if wanted else "there is no default StorageClass"
         message = f"{lack}, so these PersistentVolumeClaims get no volume: {', '.join(names)}"
         yield Finding(f"StorageClass-{wanted or 'default'}", message, _class_hint(wanted, classes), "warning")
+
+
+def claims_without_provisioner(survey: Survey) -> Iterator[Finding]:
+    """Kubernetes annotates a claim as soon as it has asked the provisioner of its class for a volume."""
+    waiting: dict[str, list[str]] = {}
+    for claim in survey.settled(survey.pending_claims):
+        meta = claim["metadata"]
+        if provisioner := (meta.get("annotations") or {}).get(_PROVISIONER):
+            waiting.setdefault(provisioner, []).append(f"{meta['namespace']}/{meta['name']}")
+    for provisioner, names in waiting.items():
+        namespace, _, name = names[0].partition("/")
+        fix = "install or repair it"
+        if provisioner == f"rancher.io/{_LOCAL_PATH}":
+            fix = f"unless it runs, run `kubeboot addon enable {_LOCAL_PATH}`"
+        message = f"the provisioner {provisioner} has created no volume for these claims: {', '.join(names)}"
+        hint = f"{fix}; `kubectl -n {namespace} describe persistentvolumeclaim {name}` shows its errors"
+        yield Finding(f"Provisioner-{provisioner}", message, hint, "warning")
 
 
 def _class_hint(wanted: str | None, classes: Iterable[str]) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import read_only, unknown
-from kubeboot.actions.doctor import registrations, waiting_objects, webhooks
+from kubeboot.actions.doctor import missing_providers, registrations, waiting_objects, waiting_pods, webhooks
 from kubeboot.components.node import placement
 from kubeboot.components.workloads import ledger, replicas
 from kubeboot.components.workloads.places import Places
@@ -24,7 +24,7 @@ _MOST_TRIED = 500
 def workloads(api: WatchableApi, ranges: Mapping[str, Sequence[str]], spec: ClusterSpec) -> Iterator[Finding]:
     """`ranges` has flannel's pod ranges by Node. Yield nothing if the credentials may not list all pods."""
     read_only.ahead(lambda: placement.read_nodes(api))
-    with ThreadPoolExecutor(8, thread_name_prefix="survey") as pool:
+    with ThreadPoolExecutor(12, thread_name_prefix="survey") as pool:
         complete_survey = waiting_objects.begin_survey(api, pool)
         pods = unknown.attempt(lambda: api.list("v1", "Pod", keep=_summarize), ApiAccessDenied)
     if isinstance(pods, unknown.Unknown):
@@ -53,7 +53,12 @@ def _waiting(
     yield from waiting_objects.refused_workloads(refusals)
     yield from waiting_objects.pods_without_worker(survey, nodes)
     yield from waiting_objects.claims_without_class(survey)
+    yield from waiting_objects.claims_without_provisioner(survey)
     yield from waiting_objects.services_without_address(survey, spec)
+    yield from missing_providers.autoscalers(survey)
+    yield from missing_providers.routes_without_class(survey)
+    yield from missing_providers.routes_without_issuer(survey)
+    yield from waiting_pods.waiting_pods(survey)
 
 
 def _summarize(pod: Object) -> tuple[replicas.Replica, str]:

@@ -27,7 +27,9 @@ TEMPLATE = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"na
 
 
 def obj(version: str, kind: str, name: str, born: str = OLD, **fields: Any) -> dict[str, Any]:
-    is_global = kind in ("Namespace", "StorageClass", "MutatingWebhookConfiguration")
+    is_global = kind in ("Namespace", "MutatingWebhookConfiguration", "APIService") or kind.endswith(
+        ("Class", "ClusterIssuer")
+    )
     meta = {"name": name, "creationTimestamp": born} | ({} if is_global else {"namespace": "shop"})
     return {"apiVersion": version, "kind": kind, **fields, "metadata": meta | fields.get("metadata", {})}
 
@@ -142,6 +144,103 @@ def test_a_waiting_object_is_named_with_its_fix(objects: tuple[Object, ...], exp
 ])  # fmt: skip
 def test_young_resolved_and_own_faults_are_left_alone(objects: tuple[Object, ...]) -> None:
     assert examine(cluster(*objects)) == []
+
+
+def scaler(*types: str, born: str = OLD, **fields: Any) -> Object:
+    spec = {"metrics": [{"type": each} for each in types]}
+    return obj("autoscaling/v2", "HorizontalPodAutoscaler", "web", born, spec=spec, **fields)
+
+
+def ingress(wanted: str | None, notes: dict[str, str] | None = None, **fields: Any) -> Object:
+    spec, meta = {"ingressClassName": wanted}, {"annotations": notes or {}}
+    return obj("networking.k8s.io/v1", "Ingress", "web", spec=spec, metadata=meta, **fields)
+
+
+def unscheduled(message: str) -> Object:
+    condition = {"type": "PodScheduled", "status": "False", "message": f"0/2 nodes are available: {message}"}
+    return obj("v1", "Pod", "web", spec={}, status={"phase": "Pending", "conditions": [condition]})
+
+
+def creating(message: str, system: str = "Debian GNU/Linux 12", **event: Any) -> tuple[Object, ...]:
+    """Return a Node, a pod that is being created there, and the kubelet's Event about it."""
+    node = {**WORKER, "status": {**WORKER["status"], "nodeInfo": {"osImage": system}}}
+    containers = [{"name": "a", "state": {"waiting": {"reason": "ContainerCreating"}}}]
+    status = {"phase": "Pending", "containerStatuses": containers}
+    about = {"kind": "Pod", "namespace": "shop", "name": "web"}
+    fields = {"involvedObject": about, "type": "Warning", "reason": "FailedMount", "message": message}
+    waiting = obj("v1", "Pod", "web", spec={"nodeName": "w-1"}, status=status)
+    return node, waiting, obj("v1", "Event", "web.1", **fields | event)
+
+
+def no_helper(kind: str) -> str:
+    return (
+        'MountVolume.SetUp failed for volume "data" : mount failed: exit status 32\nMounting command: mount\n'
+        f"Mounting arguments: -t {kind} 10.0.0.9:/data /var/lib/kubelet/pods/1/volumes/data\nOutput: mount: "
+        "/var/lib/kubelet/pods/1/volumes/data: bad option; for several filesystems (e.g. nfs, cifs) you "
+        "might need a /sbin/mount.<type> helper program."
+    )
+
+
+METRICS = obj("apiregistration.k8s.io/v1", "APIService", "v1beta1.metrics.k8s.io")
+CONTOUR = obj("networking.k8s.io/v1", "IngressClass", "contour")
+ISSUER = obj("cert-manager.io/v1", "ClusterIssuer", "cluster")
+SIGNED = {"cert-manager.io/cluster-issuer": "cluster"}
+NO_REQUEST = {"conditions": [{"type": "ScalingActive", "message": "missing request for cpu in container a"}]}
+ASKED = {"annotations": {"volume.kubernetes.io/storage-provisioner": "rancher.io/local-path"}}
+NO_DRIVER = "driver name {} not found in the list of registered CSI drivers"
+GATEWAY = obj("gateway.networking.k8s.io/v1", "Gateway", "web", spec={"gatewayClassName": "contour"})
+
+
+@pytest.mark.parametrize(("objects", "name", "said", "fix"), [
+    ((scaler("Resource"),), "Autoscaler", "metrics.k8s.io", "`kubeboot addon enable metrics-server`"),
+    ((scaler(),), "Autoscaler", "metrics.k8s.io", "`kubeboot addon enable metrics-server`"),
+    ((scaler("External"), METRICS), "Autoscaler", "external.metrics.k8s.io", "adapter"),
+    ((scaler("Resource", status=NO_REQUEST), METRICS), "Autoscaler", "no request", "resources.requests"),
+    ((ingress(None),), "NoController", "no IngressClass", "`kubeboot addon enable gateway`"),
+    ((ingress("nginx"), CONTOUR), "NoController", "IngressClass nginx", "ingressClassName to contour"),
+    ((GATEWAY,), "NoController", "GatewayClass contour", "`kubeboot addon enable gateway`"),
+    ((ingress(None, SIGNED), CONTOUR), "NoIssuer", "cluster", "`kubeboot addon enable cert-manager`"),
+    ((claim(storageClassName="fast") | {"metadata": claim()["metadata"] | ASKED}, FAST), "Provisioner",
+     "shop/data", "`kubeboot addon enable local-path`"),
+    (creating(no_helper("nfs")), "PodWaiting", "w-1", "apt-get install --yes nfs-common` on w-1"),
+    (creating(no_helper("nfs"), "Rocky Linux 9.5"), "PodWaiting", "mount.nfs", "--assumeyes nfs-utils`"),
+    (creating(no_helper("nfs4"), "openSUSE Leap 15.6"), "PodWaiting", "mount.nfs", "install nfs-client`"),
+    (creating(no_helper("nfs"), "Plan 9"), "PodWaiting", "mount.nfs", "nfs-common or nfs-utils"),
+    (creating(no_helper("cifs")), "PodWaiting", "mount.cifs", "cifs-utils`"),
+    (creating('MountVolume.WaitForAttach failed for volume "a" : executable file not found in $PATH'),
+     "PodWaiting", "iscsiadm", "open-iscsi`"),
+    (creating(NO_DRIVER.format("smb.csi.k8s.io")), "PodWaiting", "smb.csi.k8s.io", "describe csinode w-1"),
+    (creating('no runtime for "runsc" is configured'), "PodWaiting", "handler runsc", "containerd/conf.d"),
+    (creating('secret "tls" not found'), "PodWaiting", "Secret tls", "-n shop get secrets"),
+    (creating("hostPath type check failed: /data is not a directory"), "PodWaiting", "hostPath", "on w-1"),
+    (creating("-t nfs a:/b /c Output: mount.nfs: timed out"), "PodWaiting", "volume", "describe pod"),
+    ((unscheduled("2 Insufficient nvidia.com/gpu."), WORKER), "PodWaiting", "nvidia.com/gpu", "plugin"),
+    ((unscheduled("1 Insufficient memory."), WORKER), "PodWaiting", "memory", "add a worker"),
+])  # fmt: skip
+def test_what_an_object_lacks_is_named(objects: tuple[Object, ...], name: str, said: str, fix: str) -> None:
+    (finding,) = examine(cluster(*objects))
+    assert finding.name.startswith(f"{name}-") and finding.level == "warning"
+    assert said in finding.message and fix in finding.hint
+
+
+@pytest.mark.parametrize("objects", [
+    (scaler("Resource", born=YOUNG),),
+    (scaler("Resource"), METRICS),
+    (ingress(None, SIGNED), CONTOUR, ISSUER),
+    (ingress("own", status={"loadBalancer": {"ingress": [{"ip": "10.0.0.9"}]}}),),
+    creating(no_helper("nfs"), lastTimestamp="2025-12-31T23:00:00Z"),
+    creating("a", involvedObject={"kind": "Pod", "namespace": "shop", "name": "web", "uid": "former"}),
+    creating(no_helper("nfs"))[::2],
+])  # fmt: skip
+def test_what_is_provided_or_over_is_left_alone(objects: tuple[Object, ...]) -> None:
+    assert examine(cluster(*objects)) == []
+
+
+@pytest.mark.parametrize("text", [no_helper("nfs") + "{}", NO_DRIVER, 'secret "{}" not found', "{}"])
+@pytest.mark.parametrize("own", ["marker", "`marker`", "{marker}"])
+def test_the_text_of_an_event_or_a_node_reaches_no_hint(text: str, own: str) -> None:
+    (finding,) = examine(cluster(*creating(text.format(own), f"Debian {own}")))
+    assert "marker" not in finding.hint and "`" not in finding.message
 
 
 def test_a_webhook_that_has_pods_but_still_fails_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
