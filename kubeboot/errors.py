@@ -31,6 +31,8 @@ class Symptom(NamedTuple):
     """The machines that are involved; none if it concerns the whole cluster."""
     guess: str = ""
     """What may be the cause. It is printed only if no check finds one."""
+    skipped: frozenset[tuple[str, str]] = frozenset()
+    """The machine and id of each step that the failed run has not reached."""
 
 
 class KubebootError(Exception):

@@ -60,7 +60,7 @@ def explain(runtime: Runtime, found: Sequence[Symptom]) -> Explanation:
     if diagnosis and (causes := symptoms.explaining(found, diagnosis)):
         return Explanation(causes[:_MOST_SHOWN])
     guesses = list(dict.fromkeys(each.guess for each in found if each.guess))[:_MOST_SHOWN]
-    if diagnosis and (others := symptoms.others(diagnosis)):
+    if diagnosis and (others := symptoms.others(found, diagnosis)):
         guesses.append(f"`kubeboot doctor` reports {shortened(others)}, which may be unrelated")
     return Explanation(guess="; ".join(("the cause is unknown", *guesses)) if guesses else "")
 

@@ -281,10 +281,11 @@ def _timed_out(
     symptom = errors.Symptom(
         step.id if "/" in step.id else f"{step.id}/", () if step.on == CLUSTER else (step.on,)
     )
+    unanswered = unread.symptoms if unread and is_silent else ()
     return errors.TimedOut(
         expired.message,
         hint=found.cause.hint if found else "fix the cause, then run the same command again",
-        symptoms=() if found and found.cause.id not in known_causes.EFFECTS else (symptom,),
+        symptoms=() if found and found.cause.id not in known_causes.EFFECTS else (symptom, *unanswered),
         output="\n".join(filter(None, (logs, str(found or "")))),
     )
 

@@ -261,6 +261,7 @@ class RunStats:
         self._context = context
         self._counts: Counter[State] = Counter()
         self._failures: list[errors.KubebootError] = []
+        self._skipped: set[StepKey] = set()
         self._began = time.monotonic()
         self.bug: BaseException | None = None
         """The first error that is not a KubebootError."""
@@ -272,6 +273,8 @@ class RunStats:
     def add(self, step: Step, result: StepResult) -> None:
         """Count and report a step that has finished."""
         self._counts[result.state] += 1
+        if result.state == "skipped":
+            self._skipped.add(result.key)
         drift, error = result.drift, result.error
         self._context.emit(
             StepFinished(
@@ -310,6 +313,8 @@ class RunStats:
         )
         if self.bug is not None:
             raise self.bug
+        for error in self._failures:
+            error.symptoms = tuple(each._replace(skipped=frozenset(self._skipped)) for each in error.symptoms)
         return Outcome(
             ok=count["ok"],
             changed=count["changed"],

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import dataclasses
 import fnmatch
+import functools
+import itertools
 from collections.abc import Iterable, Mapping
 
 from kubeboot.actions.doctor import explanation, packet_sockets
 from kubeboot.actions.doctor.causes import NeverCause
 from kubeboot.actions.doctor.examination import Diagnosis
+from kubeboot.engine.plan import StepKey
+from kubeboot.engine.step import CLUSTER
 from kubeboot.errors import Symptom
 from kubeboot.preflight.model import Finding
 
-_SERVICES = "Unit-kubelet Unit-containerd CRI"
+_SERVICES = "Unit-kubelet Unit-containerd CRI RuntimeData"
 _FULL_ETCD = "EtcdAlarm-* EtcdLeader EtcdQuorum EtcdDisputed"
 _MACHINE = f"{_SERVICES} Address Clock ClockSkew Image-* *Pressure-{{machine}} {_FULL_ETCD}"
 _ETCD = f"Etcd EtcdData UnfinishedRepair ExternalEtcd-* {_FULL_ETCD}"
@@ -20,6 +25,8 @@ _FLANNEL = "Flannel FlannelNode-* PodRange-* Drift-node/flannel-address *-kube-f
 _AGENT = "NetworkAgent NetworkConfig *-cilium Pod-cilium-????? Missing-Pod-cilium-on-*"
 _NODE = f"{_MACHINE} {_API} {_FLANNEL} {_AGENT} *-cilium-operator* NodeReady-*"
 _CONTROLLERS = "Pod-kube-controller-manager-* Pod-kube-scheduler-*"
+_CONTROLLER_MANAGER = f"APIServer {_FULL_ETCD} Pod-kube-controller-manager-*"
+"""It uses the API server on its own machine, and neither a load balancer nor the pod network."""
 _FORWARDING = (
     "Dropped-forward Forwarding-* Drift-kernel/sysctl-*forward* PodLink-* BridgeRoute FirewallBypass"
 )
@@ -50,8 +57,11 @@ FINDINGS: Mapping[str, str] = {
     "api-server": _API,
     "etcd": _ETCD,
     "node": _NODE,
-    "controllers": f"{_API} {_CONTROLLERS}",
+    "controllers": _CONTROLLER_MANAGER,
     # Steps that have timed out, by their id
+    **dict.fromkeys(("*/root-ca", "network/pod-cidr", "token/*"), f"{_MACHINE} {_CONTROLLER_MANAGER}"),
+    "node/registered": f"{_MACHINE} {_API} APIServer",
+    **dict.fromkeys(("runtime/*", "images/*", "kernel/*"), f"{_SERVICES} Image-* *Pressure-{{machine}}"),
     "etcd/*": f"{_MACHINE} {_ETCD}",
     "control-plane/*": f"{_MACHINE} {_ETCD} APIServer {_CONTROLLERS}",
     "load-balancer/*": f"{_MACHINE} {_API} APIServer",
@@ -65,6 +75,24 @@ FINDINGS: Mapping[str, str] = {
 }
 """Shell patterns for symptoms, and for the findings that concern them. The first matching row applies."""
 
+_PROVIDED_BY: Mapping[str, str] = {
+    "kubelet/service": "Unit-kubelet",
+    "etcd/manifest": "Etcd Pod-etcd-*",
+    "control-plane/kube-apiserver": "APIServer Pod-kube-apiserver-*",
+    "control-plane/kube-controller-manager": "Pod-kube-controller-manager-*",
+    "control-plane/kube-scheduler": "Pod-kube-scheduler-*",
+    "load-balancer/manifest": "LoadBalancer APIEndpoint Pod-haproxy-*",
+    "virtual-ip/manifest": "VirtualIP APIEndpoint Pod-keepalived-*",
+    "network/daemonset-kube-flannel-ds": f"{_FLANNEL} NetworkUnavailable-* Route-* Neighbour-* Tunnel*",
+    "addons/cilium/daemonset-*": _AGENT,
+    "proxy/daemonset-kube-proxy": "*-kube-proxy Pod-kube-proxy-*",
+    "network-policies/daemonset-*": "NetworkPolicies *-kube-network-policies*",
+    "dns/deployment-coredns": "DNS* *-coredns*",
+    "packet-rules/service": "PacketRules",
+}
+"""The steps that install a component, with the findings about it. A step that has failed does not depend on
+a component whose step the run has not reached, so these findings are effects of the failure."""
+
 _SYMPTOMS = "API DNS Backend-* Endpoint* *Unreachable *Unreachable-* Drift-*ready Drift-dns/answers"
 """Findings that only say that something does not respond. Their own hints are guesses."""
 _UNFINISHED = "Drift* Missing-* File-* RestrictedPorts NodeReady-*"
@@ -77,19 +105,43 @@ _CLUSTER_WIDE = (
 
 def explaining(symptoms: Iterable[Symptom], diagnosis: Diagnosis) -> tuple[Finding, ...]:
     """Return the causes that concern a symptom and its Nodes, directly or through a consequence."""
-    causes = {is_step: tuple(_causes(diagnosis, is_step=is_step)) for is_step in (False, True)}
+
+    @functools.cache
+    def causes(is_step: bool, skipped: frozenset[StepKey]) -> tuple[Finding, ...]:
+        return tuple(_causes(_without_unreached(diagnosis, skipped), is_step=is_step))
+
     found = (
         cause
         for symptom in dict.fromkeys(symptoms)
-        for cause in causes["/" in symptom.name]
+        for cause in causes("/" in symptom.name, symptom.skipped)
         if any(_concerns(each, symptom, diagnosis.names) for each in (cause, *cause.consequences))
     )
     return tuple({(each.name, each.about): each for each in found}.values())
 
 
-def others(diagnosis: Diagnosis) -> tuple[str, ...]:
+def others(symptoms: Iterable[Symptom], diagnosis: Diagnosis) -> tuple[str, ...]:
     """Return the names of the errors that are worth a mention although they explain no symptom."""
-    return tuple(dict.fromkeys(each.name for each in _causes(diagnosis, is_step=True)))
+    reached = _without_unreached(diagnosis, {key for each in symptoms for key in each.skipped})
+    return tuple(dict.fromkeys(each.name for each in _causes(reached, is_step=True)))
+
+
+def _without_unreached(diagnosis: Diagnosis, skipped: Iterable[StepKey]) -> Diagnosis:
+    """Drop the findings about the components that these steps would have installed."""
+    unreached = [
+        (on if on == CLUSTER else diagnosis.names.get(on, on), findings)
+        for on, step in skipped
+        for pattern, findings in _PROVIDED_BY.items()
+        if fnmatch.fnmatchcase(step, pattern)
+    ]
+
+    def is_unreached(finding: Finding) -> bool:
+        machine = finding.about or finding.host
+        places = (CLUSTER, diagnosis.names.get(machine, machine))
+        return any(on in places and explanation.matches(findings, finding) for on, findings in unreached)
+
+    return dataclasses.replace(
+        diagnosis, findings=tuple(itertools.filterfalse(is_unreached, diagnosis.findings))
+    )
 
 
 def _causes(diagnosis: Diagnosis, *, is_step: bool) -> Iterable[Finding]:
