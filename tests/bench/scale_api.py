@@ -115,6 +115,8 @@ def _kind(request: Request) -> str:
         return f"{request.method} {resource or path} {action}".strip()
     if "watch" in query:
         return f"watch {resource}"
+    if "resourceVersionMatch" in query:
+        return f"watch {resource}, its proof"
     if "nodeName" in query.get("fieldSelector", ""):
         return f"list {resource} of a Node"
     is_selected = {"labelSelector", "fieldSelector"} & query.keys()

@@ -37,7 +37,7 @@ def test_dropped_members_stay_down_while_the_survivor_rewrites_its_file(
     reads: float, has_api: bool, is_earlier: bool
 ) -> None:
     """They would accept writes as a second cluster whenever the survivor is away."""
-    centre = revived(V1_4) if is_earlier else created(HA).centre
+    centre = (revived(V1_4) if is_earlier else created(HA)).centre
     config = "cluster.yaml" if is_earlier else centre.config(HA)
     for name in ("cp-1", "cp-3"):
         centre[name].disable("kubelet.service")
