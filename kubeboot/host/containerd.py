@@ -24,12 +24,12 @@ from kubeboot.pki.addresses import is_ip
 ETCDUTL = f"{CONTAINER_PREFIX}etcdutl"
 """The container that restores a snapshot; a killed run may have left one."""
 _CTR = tuple(CTR.split())
-_NO_CONTAINERD = (NOT_FOUND_STATUS, ABSENT_STATUS)
+NO_CONTAINERD = (NOT_FOUND_STATUS, ABSENT_STATUS)
 _PINNED = "io.cri-containerd.pinned=pinned"
 _SANDBOX = ("io.cri-containerd.kind", "sandbox")
 _IMAGE = re.compile(r"^(?P<name>\S+)\s+\S+\s+(?P<digest>sha256:[0-9a-f]{64})\s.*?(?P<labels>\S+)\s*$")
 
-_LISTENING = f"""\
+LISTENING = f"""\
 [ ! -e {cri.RECORD} ] || exit {ABSENT_STATUS}
 listening=
 while read -r line; do
@@ -39,15 +39,15 @@ done </proc/net/unix
 """
 """`ctr` itself would wait for ten seconds for a socket on which nothing listens. On a machine with an
 external runtime the socket belongs to other software, such as Docker."""
-_IMAGES = f"{_LISTENING}exec {CTR} images ls\n"
+_IMAGES = f"{LISTENING}exec {CTR} images ls\n"
 _CONTAINERS = f"""\
-{_LISTENING}ids=$({CTR} containers ls -q) || exit
+{LISTENING}ids=$({CTR} containers ls -q) || exit
 for id in $ids; do {CTR} containers info "$id" 2>/dev/null; done
 echo "TASKS"
 exec {CTR} tasks ls
 """
 _NAMESPACES = f"""\
-{_LISTENING}names=$(ctr namespaces ls -q) || exit
+{LISTENING}names=$(ctr namespaces ls -q) || exit
 for name in $names; do
     content=$(ctr -n "$name" containers ls -q && ctr -n "$name" images ls -q) || exit
     [ -z "$content" ] || echo "$name"
@@ -64,18 +64,18 @@ done
 
 def list_images() -> Query[tuple[Image, ...]]:
     """Images in the k8s.io namespace; none without a running containerd."""
-    return Query(sh("images", _IMAGES), parse_images, if_absent=((),), absent_statuses=_NO_CONTAINERD)
+    return Query(sh("images", _IMAGES), parse_images, if_absent=((),), absent_statuses=NO_CONTAINERD)
 
 
 def list_containers() -> Query[tuple[Container, ...]]:
     """Containers in the k8s.io namespace with their labels and main processes."""
     return Query(
-        sh("containers", _CONTAINERS), parse_containers, if_absent=((),), absent_statuses=_NO_CONTAINERD
+        sh("containers", _CONTAINERS), parse_containers, if_absent=((),), absent_statuses=NO_CONTAINERD
     )
 
 
 _RESERVATIONS = f"""\
-{_LISTENING}cd "$1" 2>/dev/null || exit {ABSENT_STATUS}
+{LISTENING}cd "$1" 2>/dev/null || exit {ABSENT_STATUS}
 head -v -n 1 -- * 2>/dev/null
 printf '\\nSANDBOXES\\n'
 {CTR} containers ls -q && {CTR} leases ls -q || exit {ABSENT_STATUS}
@@ -91,7 +91,7 @@ _RESERVATION = re.compile(r"^==> (\S+) <==\n(\S*)", re.MULTILINE)
 def list_leaked_addresses(directory: str) -> Query[tuple[str, ...]]:
     """The addresses in a directory of the CNI plugin host-local whose sandbox containerd does not know."""
     argv = sh("reservations", _RESERVATIONS, directory)
-    return Query(argv, _leaked_addresses, if_absent=((),), absent_statuses=_NO_CONTAINERD)
+    return Query(argv, _leaked_addresses, if_absent=((),), absent_statuses=NO_CONTAINERD)
 
 
 def _leaked_addresses(out: bytes) -> tuple[str, ...]:
@@ -106,7 +106,7 @@ def list_namespaces() -> Query[tuple[str, ...]]:
         sh("namespaces", _NAMESPACES),
         lambda out: tuple(out.decode().split()),
         if_absent=((),),
-        absent_statuses=_NO_CONTAINERD,
+        absent_statuses=NO_CONTAINERD,
     )
 
 
@@ -195,7 +195,7 @@ def start_container(container: StandaloneContainer) -> Command:
 
 def stop_task(id: str) -> Command:
     """Send SIGTERM to a container's main process, and wait for it for ten seconds at most."""
-    return Command(sh("end", _LISTENING + _STOP_TASK, id), done_statuses=(ABSENT_STATUS,))
+    return Command(sh("end", LISTENING + _STOP_TASK, id), done_statuses=(ABSENT_STATUS,))
 
 
 def _mount(path: str, destination: str, mode: str) -> str:
@@ -261,7 +261,7 @@ _COMPLAINTS = (
 )
 """The messages of a container whose program or library is damaged."""
 _DAMAGED = f"""\
-{_LISTENING}export LC_ALL=C
+{LISTENING}export LC_ALL=C
 logs=$(find -L "$1" -maxdepth 1 -name '*.log' -size -2 -exec grep -lE "$3" {{}} + 2>/dev/null)
 [ "$logs" ] || exit 0
 containers=$({CTR} containers ls) snapshots=$({CTR} snapshots ls) contents=$({CTR} content ls) || exit
@@ -295,7 +295,7 @@ echo "$logs" | while IFS= read -r log; do
 done
 """
 _REMOVE_SNAPSHOT = f"""\
-{_LISTENING}left=10
+{LISTENING}left=10
 while [ "$left" -gt 0 ] && {CTR} snapshots info "$1" >/dev/null 2>&1; do
     {CTR} snapshots ls | awk -v root="$1" '
         {{ parent[$1] = $2 }}
@@ -321,9 +321,7 @@ done
 def list_damaged_images(logs: str = _LOGS, layers: str = LAYERS) -> Query[tuple[DamagedImage, ...]]:
     """Query the images whose containers report damage and whose unpacked files differ from the layers."""
     script = sh("damaged images", _DAMAGED, logs, layers, _COMPLAINTS)
-    return Query(
-        script, parse_damaged_images, if_absent=((),), absent_statuses=_NO_CONTAINERD, deadline=300.0
-    )
+    return Query(script, parse_damaged_images, if_absent=((),), absent_statuses=NO_CONTAINERD, deadline=300.0)
 
 
 def parse_damaged_images(out: bytes) -> tuple[DamagedImage, ...]:

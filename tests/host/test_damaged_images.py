@@ -86,7 +86,7 @@ class Machine:
         )
 
     def run(self, argv: tuple[str, ...]) -> bytes:
-        script = argv[2].removeprefix(containerd._LISTENING)
+        script = argv[2].removeprefix(containerd.LISTENING)
         env = {"PATH": f"{self.root}:{os.environ['PATH']}"}
         done = subprocess.run(
             (*argv[:2], script, *argv[3:]), cwd=self.root, env=env, capture_output=True, check=False
