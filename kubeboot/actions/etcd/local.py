@@ -245,7 +245,7 @@ def resumed_repair(host: HostView, verb: str, source: str = "") -> Unfinished | 
         return None
     found = describe_repair(host, note)
     if (note.verb, note.source) != (verb, source) or found.stage is Stage.UNDOING:
-        raise found.refusal()
+        require_no_repair(host)
     return found
 
 

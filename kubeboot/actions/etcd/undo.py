@@ -22,7 +22,7 @@ def undo(verb: str, emit: Emit, *, dry: bool) -> bool:
         return False
     unfinished = local.describe_repair(host, note)
     if note.verb != verb:
-        raise unfinished.refusal()
+        local.require_no_repair(host)
     if unfinished.stage is Stage.FINAL:
         raise unfinished.refusal("; it can no longer be abandoned, because etcd has served its new data")
     if note.had_data and (missing := data.find_missing(host)) and missing.point and not missing.has_mount:
