@@ -28,6 +28,7 @@ _MEMBER_COMMANDS = {
     "join": (f"{_MEMBER}:join", "add this machine to a dedicated etcd cluster"),
     "export": (f"{_MEMBER}:export", "write the file that control planes or new members need to join"),
     "remove": (f"{_MEMBER}:remove", "remove the etcd member of a machine that no longer exists"),
+    "set-aside": (f"{_MEMBER}:set_aside", "stop this machine's etcd member and set its data aside"),
 }
 
 _yes_option = click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
