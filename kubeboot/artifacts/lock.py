@@ -13,6 +13,7 @@ from typing import Any
 
 from kubeboot import errors, render, user_files, waiting
 from kubeboot.artifacts.http import invalid_artifact
+from kubeboot.config import yaml_mistakes
 
 FORMAT = 1
 INDEX = "index"
@@ -165,8 +166,10 @@ class UserLock:
 
     def read(self) -> LockData:
         """Its content, empty when the file does not exist; ConfigInvalid when it is not valid."""
+        text = ""
         try:
-            data = render.load_untrusted(user_files.read_text(self.path, render.MAX_BYTES))
+            text = user_files.read_text(self.path, render.MAX_BYTES)
+            data = render.load_untrusted(text)
         except FileNotFoundError:
             return LockData()
         except OSError as error:
@@ -174,13 +177,13 @@ class UserLock:
                 f"lock file {self.path} cannot be read: {error.strerror}", _CREATE_LOCK
             ) from None
         except ValueError as error:
-            raise self._invalid(str(error)) from None
+            raise self._invalid(_explain(error, text)) from None
         try:
             if data["format"] != FORMAT:
                 raise ValueError(f"format {data['format']} is from another version of kubeboot")
             return parse(data)
         except _UNREADABLE as error:
-            raise self._invalid(str(error)) from None
+            raise self._invalid(_explain(error, text)) from None
 
     def add(self, lock_data: LockData) -> LockData:
         """Add entries and return the new content; ConfigInvalid when they contradict existing ones."""
@@ -229,3 +232,8 @@ def write(path: Path, lock_data: LockData) -> None:
     """Write a lock file, which replaces an old one atomically."""
     text = HEADER + render.dump({"format": FORMAT, **to_dict(lock_data)})
     user_files.replace(path, text.encode())
+
+
+def _explain(error: Exception, text: str) -> str:
+    problem = yaml_mistakes.find(text, "")
+    return yaml_mistakes.without_source(problem) if problem else str(error)

@@ -17,6 +17,8 @@ from typing import Any
 
 import yaml
 
+from kubeboot.config import yaml_mistakes
+
 Scalar = str | int | float | bool | None
 
 MAX_DEPTH = 128
@@ -113,11 +115,13 @@ def load_all(text: str | bytes, *, compatible: bool = False) -> Iterator[Any]:
         while (event := reader.next_event()) is not None:
             if isinstance(event, yaml.DocumentStartEvent) and (document := reader.document()) is not None:
                 yield document
-    except yaml.MarkedYAMLError as error:
-        line = error.problem_mark.line + 1 if error.problem_mark else 1
-        raise ValueError(f"line {line}: {error.problem}") from None
     except yaml.YAMLError as error:
-        raise ValueError(str(error).splitlines()[0]) from None
+        if type(error) is yaml.MarkedYAMLError:  # The text is YAML, but the reader refuses a value.
+            line = error.problem_mark.line + 1 if error.problem_mark else 1
+            raise ValueError(f"line {line}: {error.problem}") from None
+        decoded = text if isinstance(text, str) else text.decode(errors="replace")
+        problem = yaml_mistakes.describe_error(error, decoded, "")
+        raise ValueError(yaml_mistakes.without_source(problem)) from None
 
 
 @functools.lru_cache(4096)

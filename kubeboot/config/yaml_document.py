@@ -16,7 +16,7 @@ from typing import Any
 import yaml
 
 from kubeboot import render
-from kubeboot.config import characters, kubernetes_yaml
+from kubeboot.config import characters, kubernetes_yaml, yaml_mistakes
 from kubeboot.config.problems import FieldPath, Origin, Problem
 
 MAX_BYTES, MAX_NODES = render.MAX_BYTES, render.MAX_NODES
@@ -72,7 +72,7 @@ def parse(text: str, source: str) -> tuple[list[Document], list[Problem]]:
     except render.TooLarge as error:
         return [], [Problem((), str(error), None, Origin(source, error.line))]
     except yaml.YAMLError as error:
-        return [], [_syntax_problem(error, text, source)]
+        return [], [yaml_mistakes.describe_error(error, text, source)]
     if misread:
         return [], misread
     return [document for document in documents if document.data is not None or document.problems], []
@@ -109,16 +109,6 @@ def _count_values(node: yaml.Node, known: dict[int, int]) -> int:
             inner = [value for _, value in inner]
         known[id(node)] = 1 + sum(_count_values(value, known) for value in inner)
     return known[id(node)]
-
-
-def _syntax_problem(error: yaml.YAMLError, text: str, source: str) -> Problem:
-    marks = getattr(error, "problem_mark", None), getattr(error, "context_mark", None)
-    lines = [mark.line for mark in marks if mark]
-    if explained := characters.find_bad_line(text, [*lines, *(line - 1 for line in lines)]):
-        line, what, fix = explained
-        return Problem((), f"invalid YAML: the line {what}", fix, Origin(source, line + 1))
-    what = getattr(error, "problem", None) or getattr(error, "reason", None) or "syntax error"
-    return Problem((), f"invalid YAML: {what}", None, Origin(source, lines[0] + 1 if lines else 0))
 
 
 class _Reader:

@@ -77,6 +77,8 @@ def read(path: Path) -> Inventory:
         raise inventory_error(str(path), "is a cluster configuration, not an Ansible inventory", hint)
     if oversized := "\n".join(ansible_limits.find_oversized(path)):
         raise inventory_error(str(path), "is too large", "fix the problems listed above", oversized)
+    if misread := "\n".join(ansible_messages.find_misread(path)):
+        raise inventory_error(str(path), "cannot be read", "correct these lines", misread)
     try:
         return require_usable(parse(_run_ansible_inventory(path), path))
     except ansible_limits.Stopped as error:
@@ -353,13 +355,12 @@ def _evaluate(
 
 def _unreadable(path: Path, messages: str) -> errors.ConfigInvalid:
     hint = f"reproduce the error with `ansible-inventory -i {path} --list`"
-    places = tuple(ansible_messages.find_yaml_errors(path)) if "YAML" in messages else ()
-    if places:
+    if places := "\n".join(ansible_messages.find_yaml_errors(path)):
         hint = "correct these lines; a value that begins with a special character needs quotes"
-    elif "vault" in messages:
+        return inventory_error(str(path), "cannot be read", hint, places)
+    if "vault" in messages:
         hint = "set ANSIBLE_VAULT_PASSWORD_FILE to the path of a file with the vault's password"
-    output = "\n".join((ansible_messages.without_source(messages), *places))
-    return inventory_error(str(path), "cannot be read", hint, output)
+    return inventory_error(str(path), "cannot be read", hint, ansible_messages.without_source(messages))
 
 
 # Conversion of Ansible's connection variables and kubespray's node variables to a Machine. Where several

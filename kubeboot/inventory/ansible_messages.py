@@ -19,6 +19,9 @@ _REDACTED = "$REDACTED$"
 """Since ansible-core 2.22, this replaces the vault's password and values in messages, even within a path."""
 _MAPPING_KEY = re.compile(r"^([A-Za-z]\w*):", re.MULTILINE)
 _MANIFEST = re.compile(rb"^apiVersion:", re.MULTILINE)
+_YAML_GROUP = re.compile(rb"^\w+:\s*$", re.MULTILINE)
+_NOT_YAML = re.compile(rb"\A#!|^\[[\w:-]+\]", re.MULTILINE)
+"""A file without a suffix may also be a script, or have the INI format."""
 _SOURCE_LINE = re.compile(r"^\s*(\d+\s.*|\^.*|\.\.\..*)$")
 _QUOTED_SOURCE = re.compile(r"(got: |String: |string: |\bin: |host definition ).*")
 _WRAPPED_WARNING = re.compile(r"^\[WARNING\]:.*(?:\n(?!\[[A-Z ]+\]:|ERROR!|Origin: ).+)*", re.MULTILINE)
@@ -71,36 +74,56 @@ def without_source(messages: str) -> str:
 
 
 def find_yaml_errors(path: Path) -> Iterator[str]:
-    """Yield `FILE:LINE` and the problem for each invalid variable file. Ansible may report neither."""
+    """Yield `FILE:LINE` and the problem for each YAML file that Ansible cannot read. It may name neither."""
     import yaml  # imported only after an error, so that it does not delay the start of Ansible
 
-    home = path if path.is_dir() else path.parent
-    for file in (*_files(home / "group_vars"), *_files(home / "host_vars")):
-        if (
-            file.suffix not in ("", ".yml", ".yaml")
-            or file.name.startswith(".")
-            or not os.access(file, os.R_OK)
-        ):
+    from kubeboot.config import yaml_mistakes
+
+    for file, data in _yaml_files(path):
+        if problem := yaml_mistakes.find_syntax_error(data, str(file)):
+            yield str(problem)
             continue
         try:
-            root = yaml.compose(_read(file), yaml.SafeLoader)
-            for key in _keys(root):
-                if isinstance(key, yaml.MappingNode):
-                    yield f"{file}:{key.start_mark.line + 1}: a value that begins with `{{{{` needs quotes"
-        except yaml.MarkedYAMLError as error:
-            # An unclosed quote or bracket is noticed only where the file ends.
-            mark = error.context_mark if "stream" in str(error.problem) else None
-            mark = mark or error.problem_mark
-            problem = (
-                re.sub(r" '[^']*'", "", str(error.problem))
-                if "found" in str(error.problem)[:5]
-                else error.problem
-            )
-            yield f"{file}:{mark.line + 1 if mark else 1}: invalid YAML: {problem}"
+            keys = _keys(yaml.compose(data, yaml.SafeLoader))
+            if key := next((key for key in keys if isinstance(key, yaml.MappingNode)), None):
+                yield f"{file}:{key.start_mark.line + 1}: a value that begins with `{{{{` needs quotes"
         except yaml.YAMLError:
-            yield f"{file}: invalid YAML: the file has characters that are not printable UTF-8"
+            yield f"{file}: invalid YAML: Ansible reads only one document, in UTF-8"
         except RecursionError:
             yield f"{file}: the YAML is nested too deeply"
+
+
+def find_misread(path: Path) -> Iterator[str]:
+    """Yield the same for keys, and for values that kubeboot uses, which are not what they look like."""
+    for file, data in _yaml_files(path):
+        if not data.isascii():
+            from kubeboot.config import yaml_mistakes
+
+            if problem := yaml_mistakes.find_misread(data, str(file), _is_used):
+                yield str(problem)
+
+
+def _is_used(keys: tuple[str, ...]) -> bool:
+    """A password may have any characters."""
+    names = (key for key in keys if key.startswith(("ansible_", "kubeboot")))
+    return any("pass" not in name for name in names)
+
+
+def _yaml_files(path: Path) -> Iterator[tuple[Path, bytes]]:
+    """Yield the inventory's YAML files, without the manifests and kubeconfigs that kubespray keeps there."""
+    home = path if path.is_dir() else path.parent
+    variables = (*_files(home / "group_vars"), *_files(home / "host_vars"))
+    sources = sorted(filter(Path.is_file, path.iterdir())) if path.is_dir() else _files(path)
+    for file in (*sources, *variables):
+        if (
+            file.suffix in ("", ".yml", ".yaml")
+            and not file.name.startswith(".")
+            and os.access(file, os.R_OK)
+        ):
+            data = _read(file)
+            is_source = file.suffix or (_YAML_GROUP.search(data) and not _NOT_YAML.search(data))
+            if len(data) < _MAX_SIZE and (file in variables or (is_source and not _MANIFEST.search(data))):
+                yield file, data
 
 
 def _keys(root: Any) -> Iterator[Any]:  # noqa: ANN401 - a node of PyYAML

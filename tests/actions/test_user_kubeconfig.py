@@ -38,7 +38,7 @@ def test_the_home_directory_is_read_only_without_the_variable(tmp_path: Path) ->
     (tmp_path / ".kube").mkdir()
     (tmp_path / ".kube/config").write_text("[damaged")
     assert user_kubeconfig.find({"HOME": str(tmp_path), "KUBECONFIG": str(tmp_path / "missing")}) is None
-    with pytest.raises(errors.ConfigInvalid, match=r"\.kube/config: not a kubeconfig"):
+    with pytest.raises(errors.ConfigInvalid, match=r"\.kube/config:2: invalid YAML"):
         user_kubeconfig.find({"HOME": str(tmp_path), "KUBECONFIG": ""})
 
 

@@ -8,7 +8,9 @@ from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 from kubeboot import errors, user_files
+from kubeboot.config import yaml_mistakes
 from kubeboot.config.addons import MAX_TEMPLATE_BYTES
+from kubeboot.config.problems import Problem
 
 _ASSIGNMENT = re.compile(r"(?:\\.|=\{[^}]*\}|[^,])+", re.DOTALL)
 _UNSPLIT_FLAGS = ("--set-json", "--set-literal")
@@ -36,13 +38,26 @@ def _split(text: str) -> Iterable[str]:
 
 def _read(name: str) -> bytes:
     try:
-        return user_files.decode(user_files.read_argument(name, MAX_TEMPLATE_BYTES)).encode()
+        text = user_files.decode(user_files.read_argument(name, MAX_TEMPLATE_BYTES))
     except OSError as error:
         raise errors.ConfigInvalid(
             f"--values {name} cannot be read: {user_files.describe(error)}",
             hint="specify a YAML file with the chart's values, or `-` for standard input",
             reason="KB_ADDON",
         ) from None
+    _refuse(yaml_mistakes.find_misread(text, name))
+    return text.encode()
+
+
+def require_yaml(files: Iterable[ValuesFile]) -> None:
+    """Explain a syntax error after Helm has failed. Its parser accepts a little more than kubeboot's."""
+    for file in files:
+        _refuse(yaml_mistakes.find_syntax_error(file.content or b"", file.name))
+
+
+def _refuse(problem: Problem | None) -> None:
+    if problem:
+        raise errors.ConfigInvalid(str(problem), hint="correct this values file", reason="KB_ADDON")
 
 
 def set_flags(assignments: Iterable[tuple[str, str]], replaced: Collection[str]) -> Iterator[str]:

@@ -100,7 +100,12 @@ class Chart:
                 *(f"--values={path}" for path in names),
                 *chart_values.set_flags(self.assignments, paths),
             )
-            return _run(self.program, ("template", *arguments, *values), names)
+            try:
+                return _run(self.program, ("template", *arguments, *values), names)
+            except HelmFailed as error:
+                if "failed to parse" in f"{error.message} {error.output}":
+                    chart_values.require_yaml(files)
+                raise
 
     def _mapping(self, text: bytes) -> dict[str, Any]:
         try:

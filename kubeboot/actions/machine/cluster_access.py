@@ -17,6 +17,7 @@ from kubeboot.actions.options import TokenCreateOptions, TokenCreateResult
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import external_etcd
+from kubeboot.config import yaml_mistakes
 from kubeboot.config.spec import ExternalEtcd
 from kubeboot.engine.values import Secret
 from kubeboot.host import batch_reads
@@ -71,7 +72,7 @@ def read_kubeconfig(path: str, server: str | None) -> Secret[str]:
             return Secret(data)
     except ValueError as error:
         raise errors.ConfigInvalid(
-            f"{path}: {error}",
+            str(yaml_mistakes.find(data, path) or f"{path}: {error}"),
             hint="`sudo kubeboot init` on a control plane recreates its /etc/kubernetes/admin.conf",
             reason="KB_KUBECONFIG",
         ) from None

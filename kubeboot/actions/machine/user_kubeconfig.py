@@ -10,6 +10,7 @@ from typing import Any
 
 from kubeboot import errors, render
 from kubeboot.actions.machine import cluster_access
+from kubeboot.config import yaml_mistakes
 from kubeboot.kube.clients import client, kubeconfig
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.pki import pem
@@ -145,8 +146,9 @@ def load(*paths: str, context: str | None = None) -> UserKubeconfig:
     entries: dict[str, dict[str, Any]] = {kind: {} for kind in _FILE_FIELDS}
     user_paths: dict[str, str] = {}
     for path in paths:
+        data = cluster_access.read_file(path)
         try:
-            document = render.load_untrusted(cluster_access.read_file(path)) or {}
+            document = render.load_untrusted(data) or {}
             context = context or document.get("current-context")
             for kind, rows in entries.items():
                 for row in document.get(f"{kind}s") or ():
@@ -154,7 +156,7 @@ def load(*paths: str, context: str | None = None) -> UserKubeconfig:
             user_paths = dict.fromkeys(map(str, entries["user"]), path) | user_paths
         except (ValueError, TypeError, AttributeError):
             raise errors.ConfigInvalid(
-                f"{path}: not a kubeconfig",
+                str(yaml_mistakes.find(data, path) or f"{path}: not a kubeconfig"),
                 hint="inspect it with `kubectl config view --kubeconfig FILE`, or select another file",
                 reason="KB_KUBECONFIG",
             ) from None

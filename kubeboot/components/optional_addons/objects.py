@@ -10,7 +10,15 @@ from typing import Any
 from kubeboot import errors, render
 from kubeboot.components.network import providers
 from kubeboot.components.optional_addons import controllers, issuer_names
-from kubeboot.config import addon_stores, cron, endpoint, kubernetes_yaml, syntax, url_credentials
+from kubeboot.config import (
+    addon_stores,
+    cron,
+    endpoint,
+    kubernetes_yaml,
+    syntax,
+    url_credentials,
+    yaml_mistakes,
+)
 from kubeboot.config.addons import MAX_TEMPLATE_BYTES, OBJECTS, Addon, image_component
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import Object
@@ -99,8 +107,14 @@ def _parse(text: str) -> tuple[Object, ...]:
     if len(text) > MAX_TEMPLATE_BYTES:
         raise ValueError(f"it renders more than {MAX_TEMPLATE_BYTES >> 20} MiB")
     objects = tuple(without_lists(kubernetes_yaml.load_all(text, compatible=True)))
+    try:
+        for obj in objects:
+            require_object(obj)
+    except ValueError:
+        if problem := yaml_mistakes.find_misread(text, "", lambda keys: len(keys) < 3):
+            raise ValueError(yaml_mistakes.without_source(problem)) from None
+        raise
     for obj in objects:
-        require_object(obj)
         require_storable(obj)
     return objects
 

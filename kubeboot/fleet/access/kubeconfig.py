@@ -14,6 +14,7 @@ from kubeboot import errors, printable, render, retries, unknown, user_files
 from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.actions.machine.user_kubeconfig import Link, read_link, with_link
 from kubeboot.components.cluster import drill_machine, identity, succession
+from kubeboot.config import yaml_mistakes
 from kubeboot.fleet.access import admin_api, api_address, connect, login
 from kubeboot.fleet.access.api_address import AdminAccess
 from kubeboot.fleet.options import MergeOptions
@@ -140,14 +141,17 @@ def _rows(config: Mapping[str, Any], table: str, path: str) -> Sequence[Mapping[
 
 def _read(path: Path) -> Mapping[str, Any]:
     """Return the user's kubeconfig, or an empty one if the file does not exist."""
+    text = ""
     try:
-        document = render.load_untrusted(user_files.read_text(path, cluster_access.MAX_KUBECONFIG))
+        text = user_files.read_text(path, cluster_access.MAX_KUBECONFIG)
+        document = render.load_untrusted(text)
     except FileNotFoundError:
         return {}
     except (OSError, ValueError) as error:
-        raise _invalid(f"{path} cannot be read: {getattr(error, 'strerror', error)}") from None
+        problem = f"{path} cannot be read: {getattr(error, 'strerror', error)}"
+        raise _invalid(str(yaml_mistakes.find(text, str(path)) or problem)) from None
     if not isinstance(document, Mapping | None):
-        raise _invalid(f"{path} is not a kubeconfig")
+        raise _invalid(str(yaml_mistakes.find(text, str(path)) or f"{path} is not a kubeconfig"))
     return document or {}
 
 

@@ -21,6 +21,8 @@ from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, timeouts, user_files
+from kubeboot.config import yaml_mistakes
+from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, State, StepFinished, StepStarted
 from kubeboot.engine.plan import Plan
@@ -108,6 +110,9 @@ def load(
     if paths:
         ansible.require_ansible("a playbook in `hooks`", "remove `hooks` from the configuration")
     playbooks = {hook: _find_playbook(hook, path, inventory) for hook, path in paths.items()}
+    for playbook in playbooks.values():
+        if problem := yaml_mistakes.find_syntax_error(playbook.read_bytes(), str(playbook)):
+            raise ConfigProblems([problem])
     return Hooks(inventory, emit, playbooks)
 
 
