@@ -7,6 +7,7 @@ import functools
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Literal, TypeVar
 
+from kubeboot.artifacts.api import Catalog
 from kubeboot.components.network import flannel_backends, providers
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -110,6 +111,8 @@ class PreflightContext:
     """The Nodes and addons when `init` runs again, which has no `cluster` to join."""
     is_diagnosis: bool = False
     """The command only reports its findings, so an error stops nothing."""
+    catalog: Catalog | None = dataclasses.field(default=None, repr=False)
+    """What the run installs, if its source is already known."""
 
     @property
     def is_member(self) -> bool:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterable
+import re
+import shlex
+from collections.abc import Iterable, Sequence
 
 from kubeboot.config import containerd
 from kubeboot.host.model import Mount, find_mount
 from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
-from kubeboot.preflight.model import Check, Finding, Level, PreflightContext, on_member
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
-EXEC_DIRS = ("/usr/local/bin", "/usr/local/lib", "/opt/cni/bin", containerd.DATA_DIR)
+FSTAB = "/etc/fstab"
+_PLAIN_PATH = re.compile(r"[\w/.-]+")
 WRITE_DIRS = (
     "/etc", "/opt", "/usr/local/bin", "/var/lib", "/usr/libexec", "/var/log", "/run", KUBERNETES_DIR,
     "/etc/cni/net.d", containerd.CONFIG_DIR, "/etc/systemd/system", "/etc/sysctl.d", "/etc/modules-load.d",
@@ -27,35 +30,63 @@ DIRECTORIES = (
 
 @on_member("same")
 def mount_options(context: PreflightContext) -> Iterable[Finding]:
-    mounts = context.host.mounts()
-    yield from _find_option(mounts, EXEC_DIRS, "noexec", "NoExec", "mount -o remount,exec {point}")
-    writable = (*WRITE_DIRS, context.spec.etcd.data_dir)
-    yield from _find_option(mounts, writable, "ro", "ReadOnly", "mount -o remount,rw {point}")
-    yield from _find_option(
-        mounts, (containerd.DATA_DIR,), "nosuid", "NoSuid", "mount -o remount,suid {point}", "warning"
-    )
+    mounts, at_boot = context.host.mounts(), _read_fstab(context)
+    for path, mount in _by_mount(mounts, _program_directories(context)):
+        name, options = f"NoExec-{path_to_name(path)}", at_boot.get(mount.point, ())
+        fix = _remount(mount.point, "noexec", "exec", options)
+        if "noexec" in mount.options:
+            yield Finding(name, f"{path} is on {mount.point}, which is mounted noexec", fix)
+        elif _is_set(options, "noexec", "exec"):
+            message = f"{path} is on {mount.point}, which {FSTAB} mounts noexec at the next boot"
+            yield Finding(name, message, fix, "warning")
+    for path, mount in _by_mount(mounts, (*WRITE_DIRS, context.spec.etcd.data_dir)):
+        if "ro" in mount.options:
+            fix = _remount(mount.point, "ro", "rw", at_boot.get(mount.point, ()))
+            message = f"{path} is on {mount.point}, which is mounted ro"
+            yield Finding(f"ReadOnly-{path_to_name(path)}", message, fix)
 
 
-def _find_option(
-    mounts: tuple[Mount, ...],
-    paths: tuple[str, ...],
-    option: str,
-    name: str,
-    fix: str,
-    level: Level = "error",
-) -> Iterable[Finding]:
-    """Yield one finding for each mount with the option, named after the first path on that mount."""
-    reported: set[str] = set()
+def _program_directories(context: PreflightContext) -> Iterable[str]:
+    """Yield the directories from which the machine itself executes files.
+
+    A container's root is an overlay with its own options, and runc gives volumes their own too, so the data
+    of containerd and the kubelet can be noexec and nosuid. Only Docker's unit runs a script without a shell.
+    """
+    yield "/usr/local/bin"
+    if context.node.is_node:
+        yield from ("/usr/local/lib",) if context.node.has_docker else ()
+        yield "/opt/cni/bin"
+
+
+def _by_mount(mounts: tuple[Mount, ...], paths: Iterable[str]) -> Iterable[tuple[str, Mount]]:
+    """Return each mount of these paths once, with the first path on it."""
+    found: dict[str, tuple[str, Mount]] = {}
     for path in paths:
-        mount = find_mount(mounts, path)
-        if mount is not None and option in mount.options and mount.point not in reported:
-            reported.add(mount.point)
-            yield Finding(
-                f"{name}-{path_to_name(path)}",
-                f"{path} is on {mount.point}, which is mounted {option}",
-                fix.format(point=mount.point),
-                level,
-            )
+        if mount := find_mount(mounts, path):
+            found.setdefault(mount.point, (path, mount))
+    return found.values()
+
+
+def _read_fstab(context: PreflightContext) -> dict[str, tuple[str, ...]]:
+    """Return the options of each mount point."""
+    rows = (row for row in map(str.split, context.text(FSTAB).splitlines()) if len(row) > 3)
+    return {row[1].rstrip("/") or "/": tuple(row[3].split(",")) for row in rows if row[0][0] != "#"}
+
+
+def _is_set(options: Sequence[str], option: str, opposite: str) -> bool:
+    """The last option counts, and `user` and `users` imply noexec."""
+    names = (option, opposite, *(("user", "users") if option == "noexec" else ()))
+    return next((each for each in reversed(options) if each in names), opposite) != opposite
+
+
+def _remount(point: str, option: str, opposite: str, at_boot: Sequence[str]) -> str:
+    """Return the command that replaces a mount option, now and at each boot."""
+    now = f"mount -o remount,{opposite} {shlex.quote(point)}"
+    if not (_is_set(at_boot, option, opposite) and _PLAIN_PATH.fullmatch(point)):
+        damage = ", and look for disk errors in dmesg" if option == "ro" else ""
+        return f"{now} (also remove {option} from {FSTAB} or the unit that mounts it at boot{damage})"
+    row = rf"^\s*[^#[:space:]]+\s+{point.rstrip('/').replace('.', '[.]')}/?\s+\S+\s+\S+"
+    return f"sed -i.bak -E 's|{row}|&,{opposite}|' {FSTAB} && systemctl daemon-reload && {now}"
 
 
 @on_member("same")
@@ -66,7 +97,8 @@ def propagation(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "MountPropagation",
             "/ has private mount propagation: volumes that one container mounts are invisible to the others",
-            "mount --make-rshared /",
+            f"mount --make-rshared / (also remove `private` from {FSTAB}, or in a container, add this "
+            "command to its entry point)",
         )
 
 
@@ -92,7 +124,7 @@ def links(context: PreflightContext) -> Iterable[Finding]:
             yield Finding(
                 f"Symlink-{path_to_name(path)}",
                 f"{path} is a symbolic link to {stat.target}, so mounts below it appear under another path",
-                f"rm {path}; mkdir {path}; mount --bind {stat.target} {path} (also add it to /etc/fstab)",
+                f"rm {path}; mkdir {path}; mount --bind {stat.target} {path} (also add it to {FSTAB})",
                 "warning",
                 member_hint="drain the Node, stop the kubelet and containerd, replace the link with a bind "
                 f"mount of {stat.target} in /etc/fstab, and start both",

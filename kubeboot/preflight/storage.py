@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import itertools
+import re
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from kubeboot.components.effective.kubelet import read_next_value
-from kubeboot.config import containerd, derived
+from kubeboot.components.runtime.containerd import runs_image
+from kubeboot.config import containerd, derived, syntax
 from kubeboot.host.commands import EVICTION_THRESHOLDS, is_low_on_bytes, is_low_on_inodes
 from kubeboot.host.model import FileSystemSpace, Mount, find_mount
 from kubeboot.paths import KUBELET_DIR
@@ -17,26 +20,31 @@ MIB = 1 << 20
 
 
 class MinFree(NamedTuple):
-    """The MiB that a path needs for the installation, and afterwards to keep working."""
+    """MiB for a path: to set it up besides programs and images, to leave room, and to keep working."""
 
     new: int
+    advised: int
     member: int
 
 
 MIN_FREE = {
-    "/var/lib": MinFree(5120, 256),
-    containerd.DATA_DIR: MinFree(3072, 256),
-    KUBELET_DIR: MinFree(0, 16),
-    "/opt": MinFree(256, 1),
-    "/usr/local/bin": MinFree(512, 1),
-    "/var/log": MinFree(256, 16),
-    "/var/log/pods": MinFree(0, 16),
-    "/etc": MinFree(16, 1),
-    "/run": MinFree(16, 4),
+    "/var/lib": MinFree(16, 5120, 256),
+    containerd.DATA_DIR: MinFree(32, 3072, 256),
+    KUBELET_DIR: MinFree(16, 0, 16),
+    "/opt": MinFree(1, 256, 1),
+    "/usr/local/bin": MinFree(1, 512, 1),
+    "/var/log": MinFree(16, 256, 16),
+    "/var/log/pods": MinFree(0, 0, 16),
+    "/etc": MinFree(4, 16, 1),
+    "/run": MinFree(4, 16, 4),
 }
-MIN_FREE_ETCD = MinFree(1024, 256)
+MIN_FREE_ETCD = MinFree(256, 1024, 256)
 """etcd allocates its write-ahead log in files of 64 MB, and stops if it cannot."""
-MIN_FREE_SNAPSHOTS, MIN_FREE_AUDIT = MinFree(0, 64), MinFree(0, 16)
+MIN_FREE_SNAPSHOTS, MIN_FREE_AUDIT = MinFree(0, 0, 64), MinFree(0, 0, 16)
+TYPICAL_IMAGES = {"control_plane": 1000, "worker": 500, "etcd": 80, "load_balancer": 50}
+TYPICAL_PROGRAMS = {"/usr/local/bin": 256, "/opt": 20}
+"""The MiB that are assumed if the source is unknown or has no sizes."""
+_EVICTION_SIGNALS = {KUBELET_DIR: "nodefs.available", containerd.DATA_DIR: "imagefs.available"}
 WARN_SYNC_SECONDS, MAX_SYNC_SECONDS = 0.010, 0.100
 _NETWORK_FILE_SYSTEMS = {"nfs", "nfs4", "cifs", "smb3", "9p", "glusterfs", "ceph"}
 NO_OVERLAY = frozenset(
@@ -50,19 +58,22 @@ FUSE_PREFIX = "fuse."
 
 @on_member("report")
 def space(context: PreflightContext) -> Iterable[Finding]:
-    """Check every file system that the cluster writes to. A member gets one finding for each."""
-    required, mounts = _required_space(context), context.host.mounts()
-    findings: dict[object, Finding] = {}
-    for path, disk in read_each(context.host.space, required).items():
-        if finding := _lack_of_space(context, path, disk, required[path]):
-            mount = find_mount(mounts, path)
-            device = mount.source if mount and mount.source.startswith("/dev/") else mount  # for bind mounts
-            file_system = (device, disk.size)  # A link may lead to another one.
-            findings.setdefault(file_system if context.is_managed else path, finding)
-    return findings.values()
+    """Check every file system that the cluster writes to, with at most one finding for each."""
+    limits, mounts = _limits(context), context.host.mounts()
+    file_systems: dict[object, dict[str, FileSystemSpace]] = {}
+    for path, disk in read_each(context.host.space, limits).items():
+        mount = find_mount(mounts, path)
+        device = mount.source if mount and mount.source.startswith("/dev/") else mount  # for bind mounts
+        file_systems.setdefault((device, disk.size), {})[path] = disk  # A link may lead to another one.
+    for disks in file_systems.values():
+        if context.is_managed:
+            lacks = (_lack_of_space(context, path, disk, limits[path].member) for path, disk in disks.items())
+            yield from itertools.islice(filter(None, lacks), 1)
+        else:
+            yield from _check_fit(context, disks, limits)
 
 
-def _required_space(context: PreflightContext) -> dict[str, int]:
+def _limits(context: PreflightContext) -> dict[str, MinFree]:
     spec, limits = context.spec, dict(MIN_FREE)
     if context.runs_etcd:
         limits[spec.etcd.data_dir] = MIN_FREE_ETCD
@@ -70,8 +81,57 @@ def _required_space(context: PreflightContext) -> dict[str, int]:
         limits.setdefault(spec.etcd.snapshots.directory, MIN_FREE_SNAPSHOTS)
     if context.node.role == "control_plane" and (audit := derived.audit_directory(spec)):
         limits.setdefault(audit, MIN_FREE_AUDIT)
-    required = {path: limit.member if context.is_managed else limit.new for path, limit in limits.items()}
-    return {path: mebibytes for path, mebibytes in required.items() if mebibytes}
+    return {path: limit for path, limit in limits.items() if context.is_managed or limit.new}
+
+
+def _check_fit(
+    context: PreflightContext, disks: Mapping[str, FileSystemSpace], limits: Mapping[str, MinFree]
+) -> Iterable[Finding]:
+    """Refuse a file system only if it cannot hold what is installed, or the kubelet would then evict pods."""
+    (first, disk), installed = next(iter(disks.items())), _installed_sizes(context)
+    size = sum(limits[path].new + installed.get(path, 0) for path in disks)
+    reserve = max(_kubelet_reserve(context, path, disk) for path in disks)
+    advised = max(2 * size + reserve, *(limits[path].advised for path in disks))
+    free, name = disk.free // MIB, f"DiskSpace-{path_to_name(first)}"
+    if free < size + reserve:
+        parts = f": {size} MiB for the cluster, and {reserve} MiB that the kubelet keeps free" * bool(reserve)
+        message = f"{first} has {free} MiB of free space, but needs {size + reserve} MiB{parts}"
+        yield Finding(name, message, f"enlarge the disk, or {_free_space_hint(context, first, disk)}")
+    elif free < advised and (context.node.is_node or free < 2 * size):
+        message = (
+            f"{first} has room for the cluster, but less than {advised} MiB for its growth and your pods"
+        )
+        hint = f"enlarge the disk, or {_free_space_hint(context, first, disk)}"
+        yield Finding(name, message, hint, "warning")
+
+
+def _installed_sizes(context: PreflightContext) -> Mapping[str, int]:
+    """Return the MiB of programs and images by path. containerd keeps each image packed and unpacked."""
+    role, catalog = context.node.role, context.catalog
+    images = (
+        [each.size for each in catalog.images if runs_image(context.spec, role, each.component)]
+        if catalog
+        else []
+    )
+    has_sizes = images and all(images)
+    sizes = {containerd.DATA_DIR: 2 * sum(images) // MIB if has_sizes else TYPICAL_IMAGES[role]}
+    for path, typical in TYPICAL_PROGRAMS.items():
+        programs = [each.size for each in catalog.binaries if each.path.startswith(path)] if catalog else []
+        sizes[path] = sum(programs) // MIB if programs and all(programs) else typical
+    return sizes
+
+
+def _kubelet_reserve(context: PreflightContext, path: str, disk: FileSystemSpace) -> int:
+    """Return the MiB below which the kubelet evicts pods, unless `pressure` reports the disk anyway."""
+    if not context.node.is_node or path not in EVICTION_THRESHOLDS:
+        return 0
+    own, share = _own_thresholds(context), EVICTION_THRESHOLDS[path]
+    if own is None:
+        return 0 if is_low_on_bytes(disk, share) else int(share * disk.size) // MIB
+    value = str(own.get(_EVICTION_SIGNALS[path], "")) if isinstance(own, Mapping) else ""
+    if percent := re.fullmatch(r"(\d{1,2}(?:\.\d+)?)%", value):  # 100% disables the threshold.
+        return int(float(percent[1]) / 100 * disk.size) // MIB
+    return int(syntax.parse_quantity(value) or 0) // MIB
 
 
 def _lack_of_space(
@@ -80,7 +140,7 @@ def _lack_of_space(
     if disk.free < required * MIB:
         problem = f"has {disk.free // MIB} MiB of free space, but needs {required} MiB"
         hint = _free_space_hint(context, path, disk)
-    elif context.is_managed and disk.inodes and not disk.free_inodes:
+    elif disk.inodes and not disk.free_inodes:
         problem, hint = "has no free inodes, so no file can be created there", _FIND_FILES.format(path=path)
     else:
         return None
@@ -102,7 +162,7 @@ def pressure(context: PreflightContext) -> Iterable[Finding]:
         return
     for path, disk in read_each(context.host.space, EVICTION_THRESHOLDS).items():
         threshold = EVICTION_THRESHOLDS[path]
-        if is_low_on_bytes(disk, threshold) and not _has_own_thresholds(context):
+        if is_low_on_bytes(disk, threshold) and _own_thresholds(context) is None:
             yield Finding(
                 f"DiskPressure-{path_to_name(path)}",
                 f"{path} is {disk.free / disk.size:.0%} free; the kubelet evicts pods below {threshold:.0%}",
@@ -110,10 +170,9 @@ def pressure(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
-def _has_own_thresholds(context: PreflightContext) -> bool:
-    """Return whether a setting or flag replaces the kubelet's default eviction thresholds."""
-    own = read_next_value(context.host, context.spec, "evictionHard", is_managed=context.is_managed)
-    return own is not None
+def _own_thresholds(context: PreflightContext) -> object:
+    """Return the setting or flag that replaces the kubelet's default eviction thresholds, or None."""
+    return read_next_value(context.host, context.spec, "evictionHard", is_managed=context.is_managed)
 
 
 @on_member("same")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterable
 
 from kubeboot.components.node import kernel
@@ -31,6 +32,12 @@ MINIMUMS = {
 NODE_PORTS = (30_000, 32_767)
 _SETTING = re.compile(r"^\s*-?([\w./-]+)\s*=\s*(\S*)")
 """The kernel uses the first word of a value."""
+
+
+def lasting(key: str, value: str) -> str:
+    """Return the command that sets a sysctl now and at each boot, from a file that is read last."""
+    setting = shlex.quote(f"{key}={value}")
+    return f"sysctl -w {setting} && echo {setting} >>/etc/sysctl.d/zz-local.conf"
 
 
 @on_member("same")
@@ -96,7 +103,8 @@ def read_only(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "SysctlReadOnly",
             f"{', '.join(read_only_keys)} cannot be set, because /proc/sys is mounted read-only",
-            "mount -o remount,rw /proc/sys (a container needs more privileges for that)",
+            "mount -o remount,rw /proc/sys (a container needs more privileges for that, and this command in "
+            "its entry point)",
         )
 
 
@@ -110,7 +118,7 @@ def limits(context: PreflightContext) -> Iterable[Finding]:
             "InotifyLimit",
             f"fs.inotify.max_user_instances is {value} and read-only, so pods may fail with "
             "`too many open files`",
-            "sysctl -w fs.inotify.max_user_instances=8192 (on the host of this container)",
+            f"{lasting('fs.inotify.max_user_instances', '8192')} (on the host of this container)",
             "warning",
         )
 
@@ -124,7 +132,7 @@ def least(context: PreflightContext) -> Iterable[Finding]:
             yield Finding(
                 f"KernelLimit-{key}",
                 f"{key} is {value}, which is too low: {reason}",
-                f"sysctl -w {key}={minimum}, and correct the file that sets it: grep -r {key} /etc/sysctl*",
+                lasting(key, str(minimum)),
                 "warning",
             )
 
@@ -138,7 +146,7 @@ def ephemeral_ports(context: PreflightContext) -> Iterable[Finding]:
             "LocalPortRange",
             f"outgoing connections use ports from {port_range[0]} up, which overlap with the cluster's ports "
             f"and with NodePorts (up to {NODE_PORTS[1]})",
-            f"sysctl -w net.ipv4.ip_local_port_range='{NODE_PORTS[1] + 1} 60999'",
+            lasting("net.ipv4.ip_local_port_range", f"{NODE_PORTS[1] + 1} 60999"),
             "warning",
         )
 

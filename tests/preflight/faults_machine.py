@@ -228,11 +228,8 @@ FAULTS = (
         "the file that etcd.snapshots.s3 names",
         spec(etcd=Etcd(snapshots=Snapshots(s3=ObjectStore(endpoint="https://s3.invalid", bucket="etcd")))),
     ),
-    Fault("41", "NoExec-var-lib-containerd", "error", "mount table", mount("/var/lib/containerd", "noexec")),
+    Fault("41", "NoExec-opt-cni-bin", "error", "mount table", mount("/opt", "noexec")),
     Fault("49", "ReadOnly-opt", "error", "mount table", mount("/opt", "ro")),
-    Fault(
-        "41", "NoSuid-var-lib-containerd", "warning", "mount table", mount("/var/lib/containerd", "nosuid")
-    ),
     Fault(
         "40",
         "Filesystem-var-lib-containerd",

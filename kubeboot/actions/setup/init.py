@@ -115,7 +115,7 @@ def _with_rendering(options: InitOptions, wanted: Settings, ready: Api | None, e
 def _prepare(options: InitOptions, wanted: Settings, host: LocalView, facts: Facts, emit: Emit) -> Prepared:
     """Choose where binaries and images come from, and run preflight."""
     source = artifact_source.select(wanted.spec, facts.arch, emit, dry=options.dry_run)
-    installation = init_settings.run_preflight(options, wanted, host, facts, emit)
+    installation = init_settings.run_preflight(options, wanted, host, facts, emit, source.catalog())
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, wanted.own_server)
     return Prepared(options, wanted, source, installation, api)
 

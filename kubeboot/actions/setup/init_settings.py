@@ -21,6 +21,7 @@ from kubeboot.actions.setup import (
     readable_passwords,
 )
 from kubeboot.actions.state import empty_etcd
+from kubeboot.artifacts.api import Catalog
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit
@@ -109,13 +110,25 @@ def resolve_without_root(options: InitOptions, host: LocalView, facts: Facts) ->
 
 
 def run_preflight(
-    options: InitOptions, wanted: Settings, host: LocalView, facts: Facts, emit: Emit
+    options: InitOptions,
+    wanted: Settings,
+    host: LocalView,
+    facts: Facts,
+    emit: Emit,
+    catalog: Catalog | None = None,
 ) -> Step | None:
     """Raise PreflightFailed if this machine cannot become a control plane; see `preflight.require_ready`."""
     paths = cluster_access.shared_file_paths(wanted.spec.etcd.external)
     files = {paths[name]: data for name, data in etcd_client_files(options).items()}
     context = PreflightContext(
-        wanted.spec, wanted.node, facts, host, environ=os.environ, new_files=files, existing=wanted.existing
+        wanted.spec,
+        wanted.node,
+        facts,
+        host,
+        environ=os.environ,
+        new_files=files,
+        existing=wanted.existing,
+        catalog=catalog,
     )
     return preflight.require_ready(context, options, emit)
 

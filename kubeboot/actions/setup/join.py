@@ -90,7 +90,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     source = artifact_source.select(
         machine.spec, machine.facts.arch, emit, role=options.role, dry=options.dry_run
     )
-    installation = _run_preflight(machine, emit)
+    installation = _run_preflight(machine, source, emit)
     plan = _plan(machine, source).without(options.skip, strict=True)
     if machine.facts.uid == 0:
         plan = new_machine.shorten(plan, machine.host)
@@ -240,7 +240,7 @@ def _fetch_shared_files(machine: _Machine) -> _Machine:
     return dataclasses.replace(machine, spec=environment.with_values(machine.spec, machine.administrator()))
 
 
-def _run_preflight(machine: _Machine, emit: Emit) -> Step | None:
+def _run_preflight(machine: _Machine, source: Source, emit: Emit) -> Step | None:
     """Raise PreflightFailed if this machine cannot join; see `preflight.require_ready`."""
     paths, files = cluster_access.shared_file_paths(machine.spec.etcd.external), machine.shared_files
     context = PreflightContext(
@@ -251,6 +251,7 @@ def _run_preflight(machine: _Machine, emit: Emit) -> Step | None:
         environ=os.environ,
         cluster=machine.surroundings,
         new_files={path: files[name] for name, path in paths.items() if name in files},
+        catalog=source.catalog(),
     )
     return preflight.require_ready(context, machine.options, emit)
 

@@ -272,6 +272,7 @@ class TaskFactory:
             machine.view(),
             cluster=surroundings,
             new_files=files,
+            catalog=None if task.is_member else self.sources.source(machine.facts.arch).catalog(),
             planned_nodes=self._count_nodes() if cluster is None else 1,
             downloads_artifacts=spec.artifacts.delivery == "fetch"
             and not spec.artifacts.is_offline
