@@ -12,7 +12,8 @@ from kubeboot.paths import KUBERNETES_DIR
 RESOLVED_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 """The name servers behind the stub of systemd-resolved."""
 OWN_RESOLV_CONF = f"{KUBERNETES_DIR}/resolv.conf"
-AUTOMATIC_RESOLV_CONFS = ("/etc/resolv.conf", RESOLVED_RESOLV_CONF, OWN_RESOLV_CONF)
+FILTERED_RESOLV_CONF = f"{KUBERNETES_DIR}/resolv-without-wildcards.conf"
+AUTOMATIC_RESOLV_CONFS = ("/etc/resolv.conf", RESOLVED_RESOLV_CONF, OWN_RESOLV_CONF, FILTERED_RESOLV_CONF)
 """The files among which kubeboot chooses the resolv.conf for pods."""
 Role = Literal["control_plane", "worker", "etcd", "load_balancer"]
 ROLES: Mapping[str, Role] = {
@@ -52,6 +53,8 @@ class NodeSettings:
     """Written to `resolv_conf` if kubeboot creates that file; else empty."""
     resolver_options: tuple[str, ...] = ()
     """The machine's `search` and `options` lines, for the same file."""
+    has_search_domains: bool = dataclasses.field(default=False, kw_only=True)
+    """A resolv.conf that pods may get has a search domain, or had one that was dropped."""
     cgroup_v2: bool = True
     kernel_release: str = dataclasses.field(default="", compare=False)
     has_selinux: bool = False

@@ -308,6 +308,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Dns.managed": "false: kubeboot neither installs nor upgrades CoreDNS, and the other fields are unused",
     "Dns.replicas": "number of pods",
     "Dns.upstream": "addresses of name servers for all other names; by default those of the machine",
+    "Dns.wildcardDomains": "whether pods get [search domains with a wildcard](pod-network.md#search-domains);"
+    " a new cluster drops them, whereas in an existing one, `up` fails last until this is set",
     "Dns.extraCorefile": "server blocks that are added to the Corefile",
     "Dns.corefile": "the whole Corefile, instead of kubeboot's",
     "NetworkPolicies.enforced": "whether kubeboot enforces NetworkPolicies; set it to false if another "

@@ -356,6 +356,7 @@ class Dns(Model):
     managed: bool = True
     replicas: Annotated[int, Field(ge=1, le=100)] = 2
     upstream: tuple[str, ...] = ()
+    wildcard_domains: Literal["drop", "keep"] | None = None
     extra_corefile: str = ""
     corefile: str = ""
 

@@ -150,6 +150,10 @@ class HostView(Protocol):
         """Whether a neighbour replies to the kernel's probes, or None if that is unknown."""
         ...
 
+    def wildcards(self, domains: tuple[str, ...]) -> Mapping[str, bool | None]:
+        """Whether a random name below each domain has an address; None if no name server responds."""
+        ...
+
     def kubelet_version(self, path: str = "") -> str:
         """The version of the running kubelet, or of the executable at `path`; empty if it is unknown."""
         ...

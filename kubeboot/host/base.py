@@ -16,6 +16,7 @@ from kubeboot.host import (
     containerd,
     iptables,
     kubelet,
+    name_lookups,
     neighbours,
     os_updates,
     packages,
@@ -245,6 +246,10 @@ class CommandView(abc.ABC):
     def neighbour_replies(self, address: str, seconds: int) -> bool | None:
         """Whether a neighbour replies to the kernel's probes, or None if that is unknown."""
         return self._query(neighbours.replies(address, seconds))
+
+    def wildcards(self, domains: tuple[str, ...]) -> Mapping[str, bool | None]:
+        """Whether a random name below each domain has an address; None if no name server responds."""
+        return self._query(name_lookups.wildcards(domains))
 
     def kubelet_version(self, path: str = "") -> str:
         """The version of the running kubelet, or of the executable at `path`; empty if it is unknown."""

@@ -361,6 +361,8 @@ class Facts:
     resolved_nameservers: tuple[str, ...] = ()
     resolver_options: tuple[str, ...] = ()
     """The lines `search` and `options` of /etc/resolv.conf."""
+    has_search_domains: bool = dataclasses.field(default=False, kw_only=True)
+    """That file or systemd-resolved's has a search domain, or kubeboot keeps one from pods."""
     capabilities: int = (1 << 41) - 1
     commands: frozenset[str] = frozenset()
     os_ids: tuple[str, ...] = ()
@@ -469,6 +471,8 @@ def _facts(fields: _Fields) -> Facts:
         nameservers=_nameservers(fields, "nameserver"),
         resolved_nameservers=_nameservers(fields, "resolved"),
         resolver_options=tuple(fields.get("resolver", ())),
+        has_search_domains="dropped_domains" in fields
+        or any(line.removeprefix("search").strip(". \t") for line in fields.get("search", ())),
         capabilities=int(_word(fields, "capabilities", 1) or "0", 16),
         commands=frozenset(fields.get("command", ())),
         os_ids=parse_os_ids(fields.get("os", ())),

@@ -30,6 +30,11 @@ fields swap /proc/swaps /
 fields nameserver /etc/resolv.conf nameserver
 fields resolver /etc/resolv.conf search options
 fields resolved /run/systemd/resolve/resolv.conf nameserver
+fields search /etc/resolv.conf search
+fields search /run/systemd/resolve/resolv.conf search
+if [ -e /etc/kubernetes/resolv-without-wildcards.conf ] || [ -e /var/lib/kubelet/config.yaml.d/30-search-domains.conf ]; then
+    echo "dropped_domains=1"
+fi
 fields capabilities /proc/1/status CapBnd:
 if [ -r /etc/os-release ]; then release=/etc/os-release; else release=/usr/lib/os-release; fi
 fields os "$release" ID= ID_LIKE=

@@ -96,7 +96,9 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
         kubeconfig.worker_step(spec, node, authority),
         *load_balancer,
         *pod_network,
-        *checkpoint_change.kubelet_steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
+        *checkpoint_change.kubelet_steps(
+            spec, node, catalog, source, cluster.kubelet_config, before_kubelet, cluster.dropped_domains
+        ),
         *(() if MANIFEST in step_order.ids(load_balancer) else (kubelet_service.manifest_dir_step(node),)),
         *node_registration.worker_steps(spec, node),
         *user_data_protection.node_steps(spec, node),
@@ -157,7 +159,9 @@ def plan_control_plane(
         *load_balancer,
         *pod_network,
         *haproxy.ready_steps(spec, node, control_plane_pods.READY),
-        *checkpoint_change.kubelet_steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
+        *checkpoint_change.kubelet_steps(
+            spec, node, catalog, source, cluster.kubelet_config, before_kubelet, cluster.dropped_domains
+        ),
         *node_registration.steps(spec, node),
         *user_data_protection.node_steps(spec, node),
         *haproxy_kubeadm_nodes.server_steps(spec, node),

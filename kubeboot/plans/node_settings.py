@@ -47,6 +47,7 @@ def derive(
         resolv_conf=resolv_conf,
         nameservers=nameservers,
         resolver_options=facts.resolver_options if nameservers else (),
+        has_search_domains=facts.has_search_domains,
         cgroup_v2=facts.cgroup_v2,
         kernel_release=facts.kernel,
         has_selinux=facts.selinux != "disabled",

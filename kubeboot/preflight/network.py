@@ -5,13 +5,14 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable, Mapping, Sequence
 
-from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.kubelet import kubelet_service, search_domains
 from kubeboot.components.kubelet.config import parse_flags
 from kubeboot.components.network import providers
 from kubeboot.components.network.flannel_backends import WIREGUARD
 from kubeboot.config import endpoint, node_cidrs, syntax
 from kubeboot.host.model import Listener, is_reachable_by_pods, machine_addresses
 from kubeboot.pki.addresses import is_ip
+from kubeboot.preflight import sysctls
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 PORTS = {
@@ -252,7 +253,9 @@ def links(context: PreflightContext) -> Iterable[Finding]:
         )
     if own is not None and not own.up:
         yield Finding(
-            "LinkDown", f"{own.name}, which has {context.node.address}, is down", f"ip link set {own.name} up"
+            "LinkDown",
+            f"{own.name}, which has {context.node.address}, is down",
+            f"ip link set {own.name} up (also enable it in the network configuration)",
         )
 
 
@@ -297,7 +300,12 @@ def ipv6(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "IPv6Disabled",
             "the cluster uses IPv6, which is disabled in this kernel",
-            "sysctl -w net.ipv6.conf.all.disable_ipv6=0, and boot without ipv6.disable=1",
+            "remove ipv6.disable=1 from the kernel's command line, and reboot"
+            if context.host.sysctl("net.ipv6.conf.all.disable_ipv6") is None
+            else " && ".join(
+                sysctls.lasting(f"net.ipv6.conf.{link}.disable_ipv6", "0")
+                for link in ("all", "default", "lo")
+            ),
         )
     elif context.node.role == "control_plane" and (":" in context.node.address) != (":" in services):
         yield Finding(
@@ -402,4 +410,25 @@ def search(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-RESOLVER_CHECKS: tuple[Check, ...] = (resolver, search)
+@on_member("adapt")
+def wildcards(context: PreflightContext) -> Iterable[Finding]:
+    """Only a report waits for the name servers here. A run asks them in a step, beside its other work."""
+    node = context.node
+    if not (context.is_diagnosis and node.is_node and node.has_search_domains):
+        return
+    own = "\n".join(node.resolver_options)
+    chosen = context.spec.kubelet.get("resolvConf", None if node.nameservers else node.resolv_conf)
+    domains = search_domains.parse_domains(own if chosen is None else chosen and context.text(str(chosen)))
+    dropped = search_domains.read_dropped(context.host)
+    domains = tuple(domain for domain in domains if domain not in dropped)
+    answers = context.host.wildcards(domains) if domains and not context.spec.dns.wildcard_domains else {}
+    if found := [domain for domain in domains if answers.get(domain)]:
+        yield Finding(
+            "SearchWildcard",
+            search_domains.describe(found) + ("" if context.is_managed else "; a new cluster drops it"),
+            search_domains.choices(found),
+            "warning",
+        )
+
+
+RESOLVER_CHECKS: tuple[Check, ...] = (resolver, search, wildcards)

@@ -162,27 +162,59 @@ sub exchange_full_datagram {
 sub resolver_setting {
     my ($name) = @_;
     open(my $file, '<', '/etc/resolv.conf') or fail();
-    /^$name\s+(\S+)/ and return $1 for <$file>;
-    die "the pod's resolv.conf has no $name line\n";
+    my @words = map { /^$name\s+(.*)/ ? split ' ', $1 : () } <$file>;
+    die "the pod's resolv.conf has no $name line\n" if !@words && $name ne 'options';
+    return @words;
 }
 
-# Without an address, this asks the pod's own name server. A name without a final dot is in the pod's namespace.
-sub look_up {
+# Returns the names that the C library asks for, in its order.
+sub candidates {
+    my ($name) = @_;
+    return $name if $name =~ /\.$/;
+    my ($ndots) = reverse 1, map { /^ndots:(\d+)/ } resolver_setting('options');
+    my @searched = map { "$name.$_" } resolver_setting('search');
+    return ($name =~ tr/.//) >= $ndots ? ($name, @searched) : (@searched, $name);
+}
+
+# Returns the response code, the number of answers, and the records.
+sub ask {
     my ($type, $address, $port, $name, $expected) = @_;
-    $name .= '.' . resolver_setting('search') if $name !~ /\.$/;
     my $question = pack('(C/a)*', split /\./, $name) . pack('xnn', is_ipv6($expected) ? 28 : 1, 1);
     my $query = pack('nnnx6', rand 65536, 0x0100, 1) . $question;
-    my $socket = dial($type, $address || resolver_setting('nameserver'), $port);
+    my $socket = dial($type, $address || (resolver_setting('nameserver'))[0], $port);
     transmit($socket, $type == SOCK_STREAM ? pack('n/a', $query) : $query);
     my $response = receive($socket);
     if ($type == SOCK_STREAM) {
         $response .= receive($socket) while length $response < 2 + (unpack('n', $response) // 0);
         $response = substr $response, 2;
     }
-    my $code = vec($response, 3, 8) & 15;
+    return (vec($response, 3, 8) & 15, vec($response, 3, 16), substr($response, length $query) // '');
+}
+
+# Without an address, this asks the pod's own name server. A name without a final dot is in the pod's namespace.
+sub look_up {
+    my ($type, $address, $port, $name, $expected) = @_;
+    $name .= '.' . (resolver_setting('search'))[0] if $name !~ /\.$/;
+    my ($code, undef, $records) = ask($type, $address, $port, $name, $expected);
     my $error = (qw(NOERROR FORMERR SERVFAIL NXDOMAIN NOTIMP REFUSED))[$code] // "error $code";
     die "the response for $name is $error\n" if $code;
-    die "the response for $name lacks $expected\n" if index($response, packed($expected), length $query) < 0;
+    die "the response for $name lacks $expected\n" if index($records, packed($expected)) < 0;
+}
+
+# Looks up a Service's full name as an application does, which takes the first answer from the search list.
+# At an offline site, a domain gets no response. That only delays an application, so it is passed over.
+sub search {
+    my ($address, $port, $service, $expected) = @_;
+    my $name = "$service." . (resolver_setting('search'))[0];
+    $timeout = 1 if $timeout > 1;
+    for my $candidate (candidates($name)) {
+        return if $candidate eq $name;
+        my ($code, $count, $records) = eval { ask(SOCK_DGRAM, $address, $port, $candidate, $expected) };
+        next if $code || !$count;
+        return if index($records, packed($expected)) >= 0;
+        my $domain = substr $candidate, 1 + length $name;
+        die "the search domain $domain has a wildcard, whose address applications get for $name\n";
+    }
 }
 
 # perl-base has no TLS, but an API server answers a plain request with an error of its own.
@@ -199,6 +231,7 @@ my %PROBES = (
     'full-udp' => \&exchange_full_datagram,
     'dns-tcp'  => sub { look_up(SOCK_STREAM, @_) },
     'dns-udp'  => sub { look_up(SOCK_DGRAM, @_) },
+    'search'   => \&search,
     'api'      => \&greet_api_server,
     'denied'   => sub { die "the connection was accepted\n" if eval { dial(SOCK_STREAM, @_) } },
 );

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
+from tests.e2e.support import wildcard
 from tests.e2e.support.harness import Lab, Machine, eventually
 from tests.e2e.support.kube import kubectl
 from tests.e2e.support.verifying import FAULTS, leftovers, verify
@@ -68,3 +70,11 @@ def test_a_fault_is_found_on_its_node(lab: Lab, cp: Machine, name: str) -> None:
 
 def test_the_repaired_cluster_passes(cp: Machine) -> None:
     verify(cp)
+
+
+def test_a_wildcard_search_domain_is_kept_from_pods(lab: Lab, cp: Machine, tmp_path: Path) -> None:
+    nodes = [cp, lab["worker-1"], lab["worker-2"]]
+    with wildcard.served(cp, nodes):
+        wildcard.decide_in_existing_cluster(lab, cp, tmp_path)
+        kubeboot(lab, "down", "--yes")
+        wildcard.create_cluster(lab, cp, nodes)

@@ -90,6 +90,7 @@ VALUES: Mapping[str, Any] = {
     "networking.trustedRanges": ["198.51.100.0/24", "2001:db8:5::/64"],
     "addonTemplates.inline": {"own": _ADDON},
     "dns.replicas": 3,
+    "dns.wildcardDomains": "drop",
     "dns.upstream": ["192.0.2.53"],
     "dns.extraCorefile": "example.org:53 {\n    forward . 192.0.2.54\n}\n",
     "dns.corefile": ".:53 {\n    health\n    ready\n    kubernetes cluster.local\n}\n",

@@ -8,6 +8,7 @@ import ipaddress
 import posixpath
 import re
 import socket
+import types
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -47,6 +48,9 @@ from tests.fakes.systemd import FakeSystemd, full_name
 
 class FakeView:
     """An in-memory HostView. Its state is public, so that a test can set it up and inspect it."""
+
+    wildcard_answers: Mapping[str, bool | None] = types.MappingProxyType({})
+    """The domains below which the name servers know every name, or with None, do not respond."""
 
     def __init__(self, name: str = "cp-1", facts: Facts | None = None) -> None:
         self._name = name
@@ -332,6 +336,10 @@ class FakeView:
 
     def neighbour_replies(self, address: str, seconds: int) -> bool | None:
         return any(host == address for host, _ in self.dialers)
+
+    def wildcards(self, domains: tuple[str, ...]) -> Mapping[str, bool | None]:
+        self._reach()
+        return {domain: self.wildcard_answers.get(domain, False) for domain in domains}
 
     def kubelet_version(self, path: str = "") -> str:
         if not path and self.unit("kubelet.service").active != "active":

@@ -47,10 +47,15 @@ FORMER_DEFAULTS: dict[str, dict[str, Any]] = {
     },
 }
 """The settings that a release's cluster has without naming them, and that a new cluster must be given."""
+NEW_CLUSTER = Tolerated(
+    r"configmaps .*kubelet-config", r'.*("annotations"|dropped-search-domains|[-+] *},?$).*'
+)
+"""Only the Nodes of a new cluster drop a search domain with a wildcard by default."""
 TOLERATED: dict[str, tuple[Tolerated, ...]] = {
-    V1_4: (),
-    V1_3: (),
+    V1_4: (NEW_CLUSTER,),
+    V1_3: (NEW_CLUSTER,),
     V0_1: (
+        NEW_CLUSTER,
         # A new comment is not worth a restart of the kubelets or of kube-proxy.
         Tolerated(r".*/(kubelet\.service|10-kubeadm\.conf|kube-proxy)", r"[-+]# .*"),
         # The next Kubernetes upgrade makes these two programs use their new serving certificates.

@@ -101,6 +101,18 @@ FAULTS = (
     ),
     Fault(
         "63",
+        "SearchWildcard",
+        "warning",
+        "a random name below each search domain",
+        all_of(
+            put("/etc/resolv.conf", "nameserver 192.0.2.53\nsearch home.test\n"),
+            facts(has_search_domains=True),
+            host(lambda h: vars(h).update(wildcard_answers={"home.test": True})),
+            lambda stage: setattr(stage, "is_diagnosis", True),
+        ),
+    ),
+    Fault(
+        "63",
         "SearchDomains",
         "warning",
         "/etc/resolv.conf",

@@ -8,6 +8,11 @@ from collections.abc import Iterator, Mapping
 
 from kubeboot.actions.verify.model import Check, Outcome, Probe, Result
 
+_WILDCARD_FIX = (
+    "set `dns.wildcardDomains: drop` in your Cluster file, and run `kubeboot up` with it; if only a server "
+    "in dns.upstream has the wildcard, remove the domain from the machine's resolv.conf instead"
+)
+
 
 def judge(problems: Mapping[Probe, str]) -> Iterator[Outcome]:
     """Yield an outcome for each check and Node that the probes decide. A passed probe has no problem.
@@ -29,7 +34,9 @@ def judge(problems: Mapping[Probe, str]) -> Iterator[Outcome]:
             failures.setdefault((probe.check, node), []).append(f"{probe.hop}: {problem}")
     for (check, node), messages in failures.items():
         more = f" (and {len(messages) - 1} more)" if messages[1:] else ""
-        yield Outcome(check, node, Result.FAILED if messages else Result.PASSED, "".join(messages[:1]) + more)
+        first = "".join(messages[:1])
+        hint = _WILDCARD_FIX if check is Check.DNS and "has a wildcard" in first else ""
+        yield Outcome(check, node, Result.FAILED if messages else Result.PASSED, first + more, hint)
 
 
 def _subject(probe: Probe) -> str:

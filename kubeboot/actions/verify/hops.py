@@ -87,6 +87,8 @@ def to_name_servers(
             for address in local:
                 question = (objects.LOCAL_SERVICE, address)
                 yield from _probes(Check.DNS, pair.client, server, "dns-udp", "dns-tcp", arguments=question)
+                if server is _OWN_NAME_SERVER:
+                    yield from _probes(Check.DNS, pair.client, server, "search", arguments=question)
 
 
 def to_api(ring: Sequence[Pair], survey: Survey) -> Iterator[Probe]:

@@ -57,7 +57,7 @@ class Endpoint:
     node: str = ""
 
 
-Kind = Literal["tcp", "udp", "full-tcp", "full-udp", "dns-tcp", "dns-udp", "api", "denied"]
+Kind = Literal["tcp", "udp", "full-tcp", "full-udp", "dns-tcp", "dns-udp", "search", "api", "denied"]
 """The probes of templates/verify/probe.pl."""
 
 
@@ -77,7 +77,7 @@ class Probe:
     @property
     def hop(self) -> str:
         """The probe in the words of the report."""
-        protocol = "UDP" if self.kind.endswith("udp") else "TCP"
+        protocol = "UDP" if self.kind.endswith(("udp", "search")) else "TCP"
         place = f" ({addresses.join(self.address, self.port)})" if self.address else ""
         return f"{protocol} from a pod on {self.source.node} to {self.destination}{place}"
 

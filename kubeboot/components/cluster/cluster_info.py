@@ -8,13 +8,15 @@ from typing import Any
 
 from kubeboot.components.credentials import admin_group
 from kubeboot.components.credentials.certificates import CA
+from kubeboot.components.kubelet import search_domains
 from kubeboot.components.network import restricted_ports
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View, recast
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import configmaps, environment
+from kubeboot.kube.objects.cluster import DROPPED_DOMAINS_ANNOTATION
 from kubeboot.kube.records import load_balancers
 from kubeboot.steps import objects
 
@@ -40,6 +42,18 @@ class EnsureClusterInfo(objects.EnsureObject):
     def desired(self, values: Values) -> Object | None:
         pair = values.get(CA)
         return configmaps.cluster_info(pair.reveal().certificate, self.control_plane) if pair else None
+
+
+class StoreSettings(objects.EnsureObject):
+    """ConfigMap kubeboot-config. A new cluster first records its search domains for the Nodes that join."""
+
+    def apply(self, target: Target, values: Values) -> None:
+        shared = ("v1", "ConfigMap", configmaps.KUBELET)
+        is_new = target.api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM) is None
+        if is_new and target.api.get(*shared, rbac.KUBE_SYSTEM):
+            record = {DROPPED_DOMAINS_ANNOTATION: " ".join(search_domains.read_dropped(target.host))}
+            target.api.patch_merge(*shared, {"metadata": {"annotations": record}}, rbac.KUBE_SYSTEM)
+        super().apply(target, values)
 
 
 class RemoveEnvironment(objects.ApiStep):
@@ -78,6 +92,9 @@ def steps(
     )
     # Settings without the administrators' binding mean that it was revoked.
     before_settings = (admin_group.BINDING_STEP, *(step.id for step in environment_steps))
+    kubeadm, kubelet, own = (
+        _object_step(obj, (*requires, *proven, *before_settings)) for obj in settings_objects
+    )
     has_balancers = spec.load_balancer.mode == "machines"
     balancers = (load_balancers.CONFIG_MAP, *rbac.load_balancer_objects()) if has_balancers else ()
     return (
@@ -85,7 +102,9 @@ def steps(
         *(_object_step(obj, requires) for obj in (*rbac.objects(), *balancers)),
         *restricted_ports.cluster_steps(spec, requires),
         *(environment_steps or (no_environment,)),
-        *(_object_step(obj, (*requires, *proven, *before_settings)) for obj in settings_objects),
+        kubeadm,
+        kubelet,
+        dataclasses.replace(recast(own, StoreSettings), after=own.after | {kubelet.id}),
         EnsureClusterInfo(
             id="cluster/info",
             title=f"Apply ConfigMap {rbac.KUBE_PUBLIC}/{configmaps.CLUSTER_INFO}",

@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.effective import kubelet as effective
-from kubeboot.components.kubelet import checkpoints, kubelet_service
+from kubeboot.components.kubelet import checkpoints, kubelet_service, search_domains
 from kubeboot.components.node import drain
 from kubeboot.config import syntax
 from kubeboot.config.node import NodeSettings
@@ -181,8 +181,12 @@ def kubelet_steps(
     source: Source,
     shared: str,
     requires: frozenset[StepRef],
+    dropped_domains: tuple[str, ...] | None = (),
 ) -> tuple[Step, ...]:
-    """Return `kubelet_service.steps`, and one that compares the checkpoints before a setting is written."""
+    """Return `kubelet_service.steps`, and one that compares the checkpoints before a setting is written.
+
+    `dropped_domains` is that field of the cluster's facts, and is empty for the machine that creates it.
+    """
     steps = kubelet_service.steps(spec, node, catalog, source, shared, requires)
     planned = tuple(
         s for s in steps if isinstance(s, files.EnsureFile) and s.configures == kubelet_service.RUNS
@@ -203,7 +207,7 @@ def kubelet_steps(
             return step
         return dataclasses.replace(step, requires=step.requires | {STEP})
 
-    return (mark, *map(order, steps))
+    return (mark, *search_domains.add_step(tuple(map(order, steps)), spec, node, dropped_domains))
 
 
 def with_handling(plan: Plan, handling: Handling) -> Plan:

@@ -26,6 +26,8 @@ from kubeboot.migrations import documents, formats
 NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
 """The reason id when a command finds a cluster that kubeboot did not create."""
 IDENTITY_ANNOTATION = "kubeboot.io/cluster-id"
+DROPPED_DOMAINS_ANNOTATION = "kubeboot.io/dropped-search-domains"
+"""On ConfigMap kubelet-config. It is no setting, because an earlier release refuses unknown settings."""
 _NEVER_READ = ("apiVersion", "kind", "clusterID", "node", "hosts", "hooks", "addons")
 _PARTLY_READ: Mapping[str, Callable[[str, object], bool]] = {
     "artifacts": lambda key, value: (
@@ -59,6 +61,8 @@ class ClusterFacts:
     format: int = formats.CURRENT
     administrators: str = ""
     """The group of admin.conf, unless it is still the first one."""
+    dropped_domains: tuple[str, ...] | None = None
+    """The search domains that the first Node has kept from its pods; None if it has not looked for any."""
 
     def latest(self, kind: type[R]) -> R | None:
         """Return the latest change of this kind, which may have finished."""
@@ -127,6 +131,7 @@ def read_facts(api: ApiWithVersion, authority: bytes) -> ClusterFacts:
     spec = _stored_spec(settings, api)
     shared = api.get("v1", "ConfigMap", configmaps.KUBELET, rbac.KUBE_SYSTEM)
     kubelet = _value(shared, configmaps.KUBELET, configmaps.KUBELET_KEY)
+    dropped = _annotations(shared).get(DROPPED_DOMAINS_ANNOTATION)
     return ClusterFacts(
         authority,
         spec,
@@ -137,6 +142,7 @@ def read_facts(api: ApiWithVersion, authority: bytes) -> ClusterFacts:
         identity=_annotations(settings).get(IDENTITY_ANNOTATION, ""),
         format=formats.of_cluster(_annotations(settings)).number or formats.CURRENT,
         administrators=_annotations(settings).get(administrators.ANNOTATION, ""),
+        dropped_domains=None if dropped is None else tuple(dropped.split()),
     )
 
 

@@ -54,6 +54,38 @@ def test_a_lookup_passes_only_with_the_expected_address(name_server: int) -> Non
     ]
 
 
+class Wildcard(socketserver.BaseRequestHandler):
+    """Has the address 192.0.2.80 for every name below home.test."""
+
+    def handle(self) -> None:
+        query, sock = self.request
+        is_known = query[:-4].endswith(b"\x04home\x04test\x00")
+        head = bytes.fromhex("8180 0001 0001 0000 0000" if is_known else "8183 0001 0000 0000 0000")
+        record = bytes.fromhex("c00c 0001 0001 0000001e 0004") + socket.inet_aton("192.0.2.80")
+        sock.sendto(query[:2] + head + query[12:] + record * is_known, self.client_address)
+
+
+@pytest.mark.parametrize(
+    ("domains", "ndots", "passes"),
+    [("corp.test", 5, True), ("corp.test home.test", 5, False), ("home.test", 2, True)],
+)
+def test_a_search_takes_an_applications_path(domains: str, ndots: int, passes: bool, tmp_path: Path) -> None:
+    (resolver := tmp_path / "resolv.conf").write_text(
+        f"search ns.svc.cluster.local svc.cluster.local {domains}\n"
+        f"nameserver 127.0.0.1\noptions ndots:{ndots}\n"
+    )
+    program = Path(PROGRAM[1]).read_text().replace("/etc/resolv.conf", str(resolver))
+    with socketserver.UDPServer(("127.0.0.1", 0), Wildcard) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        probe = f"search,,{server.server_address[1]},web,10.96.0.7"
+        ran = subprocess.run(
+            ("perl", "-", "run", "0", "5", probe), input=program, text=True, capture_output=True
+        )
+        server.shutdown()
+    wildcard = "the search domain home.test has a wildcard, whose address applications get for web.ns.svc."
+    assert results(ran.stdout) == ["ok" if passes else f"{wildcard}cluster.local"]
+
+
 @pytest.mark.needs("root", "ip", "unshare")
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
 def test_probes_tell_the_server_from_a_closed_port(address: str) -> None:
