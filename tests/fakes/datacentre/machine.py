@@ -353,11 +353,16 @@ class Machine(FakeHost):
         self, name: str, command: tuple[str, ...], image: str, mounts: dict[str, str], manifest: bytes = b""
     ) -> None:
         kind = posixpath.basename(image).partition(":")[0]
+        log = f"/var/log/pods/kube-system_etcd-{self.name}_{0:032}/etcd/0.log"
         try:
             program = _PROGRAMS.get(kind, Program)(self, command, image, mounts, manifest)
         except Crash as crash:
             self.crashes[name] = str(crash)
+            if name == "etcd":
+                self.files[self._parents(log)] = File(f"2026-01-01T00:00:00Z stderr F {crash}\n".encode())
             return
+        if name == "etcd":
+            self.files.pop(log, None)
         self.programs[name] = program
         pid = program.pid = 10000 + 2 * self.centre.next_number()
         cgroup = f"/kubepods.slice/pod{pid:032x}/{name}" if manifest else f"/{name}"
