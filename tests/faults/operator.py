@@ -12,9 +12,10 @@ from typing import Any
 
 from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import Cluster, Report
+from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.entries import File
 from tests.faults.damage import OFF, PKI, SHARED, SNAPSHOT, Case, members
-from tests.faults.writer import Writer, quorums, serving
+from tests.faults.writer import Writer, quorums
 
 Problem = dict[str, Any]
 _NAMES = r"((?:(?:cp|e|w)-\d(?:, ?| and (?=\w+-\d))?)+)"
@@ -35,11 +36,15 @@ class Operator:
     log: list[str] = dataclasses.field(default_factory=list)
     commands: int = 0
     has_restored_data: bool = False
-    has_recovered: bool = False
+    has_dropped: bool = False
+    """Whether it has begun a recovery or a restore."""
+    _kept: str = ""
+    """A machine of the cluster that it has chosen, until the next `up`."""
     _flags: str = ""
 
     def up(self) -> Report:
         flags, self._flags = self._flags, " ".join(re.findall(r" --start-without \S+", self._flags))
+        self._kept = ""
         return self._run("", f"up --yes{flags}")
 
     def follow(self, report: Report) -> None:
@@ -85,14 +90,14 @@ class Operator:
         if "--keys-from" in hint:
             right = [name for name in _names(r"--keys-from (\S+)", hint) if self._has_current_keys(name)]
             return f"add `--keys-from {right[0]}`" if right else hint.rpartition("--keys-from")[2]
-        if len(sides) < 2:
+        if "to finish it" in hint and self.case.choice % 2:
+            return hint.partition(_OTHERWISE)[2]
+        if not sides:
             return hint
-        assert (
-            self.case.history.kind in ("recovery", "restore") or self.has_recovered or self.has_restored_data
-        ), "there are two clusters, although nobody has recovered or restored one"
+        has_repaired = self.case.history.kind in ("recovery", "restore") or self.has_dropped
+        assert has_repaired, "there are two clusters, although nobody has recovered or restored one"
         side = sides[self.case.choice % len(sides)]
-        kept = self.cluster[_names(_NAMES, side)[0]].programs.get("etcd")
-        self.writer.acknowledged = self.writer.found_in(kept.store) if kept else set()
+        self._kept = _names(_NAMES, side)[0]
         return side
 
     def _has_current_keys(self, name: str) -> bool:
@@ -140,7 +145,8 @@ class Operator:
         for name, line in () if shell else _commands(hint.partition("; if nothing")[0]):
             report = self._run(name, line if "save" in line else f"{line.replace('latest', SNAPSHOT)} --yes")
             yield line
-            assert report.code in (0, KILLED) or not name, "the advice has failed"
+            has_changed = self.case.kills and self.case.returns_meanwhile
+            assert report.code in (0, KILLED) or not name or has_changed, "the advice has failed"
             if report.code:
                 self.follow(report)
                 return
@@ -152,8 +158,9 @@ class Operator:
         writer.write()
         working, copies, keys = quorums(centre), writer.on_disks(), self._keys_on_disks()
         drops = bool(_DROPS_WRITES.match(line))
-        is_rescue = "rescued" in line
-        assert not (drops and len(serving(centre)) == 1) or is_rescue, "the advice drops a serving cluster"
+        others = {
+            each.store for each in centre.running(Etcd) if each.is_ready() and each.machine.name != name
+        }
 
         def watch() -> None:
             assert len(quorums(centre)) <= max(len(working), 1), "a second cluster has begun to serve"
@@ -164,11 +171,13 @@ class Operator:
         self._record(f"{name}$ {line}", report)
         assert copies <= writer.on_disks(), "the last copy of a write is gone"
         assert keys <= self._keys_on_disks() or self.case.history.progress, "the last copy of a key is gone"
-        if drops:
-            self.has_restored_data |= "restore" in line
-            self.has_recovered |= "recover" in line
-            if report.code != KILLED or quorums(centre):
-                writer.acknowledged = set().union(*map(writer.found_in, quorums(centre)))
+        if drops and "rescued" not in line:
+            assert others <= quorums(centre), "the advice has dropped a working quorum"
+            assert not others or self.has_dropped, "the advice drops the members of a working quorum"
+        self.has_dropped |= drops
+        self.has_restored_data |= drops and "restore" in line
+        if self._kept or (drops and not report.code):
+            writer.keep_only(self.cluster[self._kept or name])
         elif report.code != KILLED:
             assert quorums(centre) or not working, "the command has ended a working quorum"
         if report.code == KILLED and self.case.returns_meanwhile:

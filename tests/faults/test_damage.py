@@ -70,7 +70,8 @@ def _check(case: Case, operator: Operator) -> None:
         report = operator.up()
     (store,) = quorums(cluster.centre)
     assert operator.has_restored_data == (not with_data), "a restore is needed exactly if no data is left"
-    assert operator.writer.found_in(store) == operator.writer.acknowledged, "a write is lost"
+    writer = operator.writer
+    assert writer.found_in(store) >= writer.acknowledged - writer.dropped, "a write is lost"
     found = shared_keys(operator.cluster)
     assert (case.history.kind == "rotation" and case.history.progress) or found == keys, "a key has changed"
     assert len(found) == len({path for path, _ in keys}), "the machines' keys differ"

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
 
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.centre import DataCentre
-from tests.fakes.datacentre.etcd import Etcd
+from tests.fakes.datacentre.etcd import DATABASE, Etcd
+from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.store import Store
 
 
@@ -23,6 +23,8 @@ def serving(centre: DataCentre) -> set[Store]:
 class Writer:
     centre: DataCentre
     acknowledged: set[str] = dataclasses.field(default_factory=set)
+    dropped: set[str] = dataclasses.field(default_factory=set)
+    """The writes that the operator has agreed to lose. A copy must stay nevertheless."""
 
     def write(self, *stores: Store) -> None:
         for store in stores or sorted(serving(self.centre), key=lambda each: each.id):
@@ -33,15 +35,18 @@ class Writer:
     def found_in(self, store: Store) -> set[str]:
         return {name for name in self.acknowledged if store.get("configmaps", f"default/{name}")}
 
+    def keep_only(self, machine: Machine) -> None:
+        """Agree to lose the writes that this machine's member does not have."""
+        kept = self._decode(machine.content(f"/var/lib/etcd/{DATABASE}"))
+        self.dropped = self.acknowledged - (self.found_in(kept) if kept else set())
+
     def on_disks(self) -> set[str]:
         """Return the writes that a database or a snapshot on some machine has."""
-        return set().union(*map(self.found_in, self._stored()))
+        files = (file.data for machine in self.centre.machines.values() for file in machine.files.values())
+        return set().union(*map(self.found_in, filter(None, map(self._decode, files))))
 
-    def _stored(self) -> Iterator[Store]:
-        centre = self.centre
-        for data in (file.data for machine in centre.machines.values() for file in machine.files.values()):
-            key = data.decode() if data.isdigit() else ""
-            if key in centre.stopped:
-                yield centre.stopped[key].state
-            elif store := centre.stores.get(key) or centre.snapshots.get(data[-32:]):
-                yield store
+    def _decode(self, data: bytes) -> Store | None:
+        centre, key = self.centre, data.decode() if data.isdigit() else ""
+        if key in centre.stopped:
+            return centre.stopped[key].state
+        return centre.stores.get(key) or centre.snapshots.get(data[-32:])
