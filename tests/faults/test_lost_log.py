@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from kubeboot.components.etcd import data, local_member
@@ -72,8 +70,6 @@ def test_a_member_of_1_4_gets_the_guard_without_a_restart() -> None:
     assert not report.stopped("etcd")
     assert not cluster["cp-1"].stat(f"/var/lib/etcd-ssd/member/{data.MARKER}")
     assert not boots_with_etcd(cluster["cp-1"], lost="/var/lib/etcd-ssd/member/wal")
-    refused = cluster.run_on("workstation", "up --config cluster.yaml")
-    cluster["cp-1"].rename(*re.findall(r"`sudo mv -T (\S+) ([^`]+)`", refused.out)[0])
     cluster.run_on("workstation", "up --config cluster.yaml").require_success()
     assert len(cluster.centre.running(Etcd)) == 3
 

@@ -14,14 +14,21 @@ from typing import Any
 from kubeboot import errors, retries, unknown, waiting
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_KUBECONFIGS
-from kubeboot.components.etcd import data, etcd_machine, external_etcd, local_member, repair_stage
+from kubeboot.components.etcd import (
+    data,
+    etcd_machine,
+    external_etcd,
+    live_database,
+    local_member,
+    repair_stage,
+    set_aside,
+)
 from kubeboot.components.etcd.local_member import LocalMember, Note
 from kubeboot.components.etcd.repair_stage import Stage
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
-from kubeboot.host.open_file import open_file
 from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.kube.etcd import etcd_snapshot, stored_objects
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Member, knows_leader
@@ -138,6 +145,10 @@ def other_members(host: HostView, own_member: LocalMember, members: Iterable[Mem
     known = tuple(members)
     own = local_member.identify(host, own_member.name).find_member(known)
     named = {address: address for address, _ in haproxy.read_api_servers(host)}
+    if not known:
+        manifest = local_member.read_manifest(host, local_member.ETCD)
+        peers = local_member.manifest_flags(manifest).get("initial-cluster", "").split(",")
+        named |= {address: address for address in map(local_member.host_of, filter(None, peers))}
     others = (member for member in known if member != own)
     named |= {local_member.host_of(url): member.label for member in others for url in member.peer_urls}
     own_addresses = {own_member.address, *machine_addresses(host.facts())}
@@ -218,20 +229,31 @@ class Unfinished:
         """Return the error for other commands. `returned` lists the other members that run again."""
         finish = f"run `sudo {self._command} --yes` on {self.machine}"
         if self.stage is Stage.FINAL:
-            hint = f"to finish it, {finish}"
-            if returned:
-                hint += f"; that leaves {returned} running, and `kubeboot up` then asks which data to use"
+            hint = self._choices(finish, returned) if returned else f"to finish it, {finish}"
         elif self.stage is Stage.UNDOING:
             hint = f"to finish abandoning it, {self.undo}"
         elif returned:
             hint = f"to abandon it, so that their data stays in use, {self.undo}"
         else:
             hint = f"to finish it, {finish}; if that is impossible, or not wanted, {self.undo} to abandon it"
-        detail += f"; etcd runs again on {returned}" if returned else ""
         message = f"`{self._command}` was started on this machine and did not finish{detail}"
+        if returned and self.stage is Stage.FINAL:
+            message = f"two etcd clusters exist, on {self.machine} and on {returned}: {message}"
+        elif returned:
+            message += f"; etcd runs again on {returned}"
         error = RepairUnfinished(message, hint=hint, reason="KB_ETCD_REPAIR", host=self.machine)
         error.repair = self
         return error
+
+    def _choices(self, finish: str, returned: str) -> str:
+        """Either side may have acknowledged writes that the other lacks."""
+        again = "and then run `kubeboot up` again"
+        return (
+            f"to keep {returned}, run `{set_aside.COMMAND}` on {self.machine}, {self.undo}, {again}, "
+            "and finally run `kubeboot os reboot --no-drain`, because programs that have used the other "
+            "cluster miss changes until they restart; "
+            f"to keep {self.machine}, {finish}, {again}"
+        )
 
 
 def describe_repair(host: HostView, note: Note) -> Unfinished:
@@ -263,9 +285,9 @@ def require_no_repair(host: HostView) -> None:
 def former_members(host: HostView, member: LocalMember, note: Note) -> tuple[Member, ...]:
     """Return the members in the data from before an unfinished repair; none if that cannot be read."""
     path = note.kept_database if host.stat(note.kept) else member.database
-    if note.had_data and (file := open_file(host, path)):
-        with contextlib.suppress(etcd_snapshot.InvalidDatabase):
-            return etcd_snapshot.read_membership(file, path).members
+    with contextlib.suppress(etcd_snapshot.InvalidDatabase, etcd_snapshot.Unsettled):
+        found = live_database.read(host, path, etcd_snapshot.read_membership) if note.had_data else None
+        return found.members if found else ()
     return ()
 
 

@@ -24,7 +24,7 @@ from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import foreign_cluster, identity
 from kubeboot.components.credentials import admin_group
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
-from kubeboot.components.etcd import local_member, nodes, repair
+from kubeboot.components.etcd import local_member, nodes, repair, set_aside
 from kubeboot.components.etcd.local_member import LocalMember, Note
 from kubeboot.components.etcd.repair_stage import Stage
 from kubeboot.components.etcd.withdrawals import Withdrawals
@@ -144,7 +144,7 @@ def _read_situation(host: HostView, path: str) -> tuple[_Situation, ClusterAcces
     formats.of_cluster(current.annotations).known()
     require_same_cluster(host, stored, current)
     former = local.former_members(host, member, unfinished) if unfinished else ()
-    others = local.other_members(host, member, former or local.known_members(member, etcd))
+    others = local.other_members(host, member, former or local.known_members(member, etcd) or members)
     _require_image(host, member)
     # With a leader, the other members are removed before the restore is recorded.
     dropped = {} if (len(former) == 1 if unfinished else has_leader) else others
@@ -233,9 +233,8 @@ def _warn_of_losses(
 
 def _old_data_warnings(others: dict[str, str]) -> Iterable[Notice]:
     for address, name in others.items():
-        yield Notice(
-            "warning", f"{name} ({address}) still has the old data: reset it before it is used again"
-        )
+        remedy = f"run `{set_aside.COMMAND}` there before it is used again"
+        yield Notice("warning", f"{name} ({address}) still has the old data: {remedy}")
 
 
 def _lost_access(stored: StoredCluster, current: StoredCluster) -> Iterable[Notice]:

@@ -9,7 +9,7 @@ from kubeboot import errors
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.components.cluster import cluster_description, drill_machine, identity
 from kubeboot.components.control_plane import control_plane_pods
-from kubeboot.components.etcd import etcd_machine, local_member, stacked_etcd
+from kubeboot.components.etcd import etcd_machine, local_member, repair_stage, stacked_etcd
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -42,6 +42,12 @@ def require_none(host: HostView) -> None:
     """Raise Occupied if a repair or restore is unfinished on this machine."""
     if error := examine(host):
         raise error
+
+
+def is_final(host: HostView) -> bool:
+    """Return whether this machine has an etcd repair that has passed its point of no return."""
+    note = local_member.read_note(host)
+    return note is not None and repair_stage.read(host, note) is repair_stage.Stage.FINAL
 
 
 def holds_manifests(error: errors.Occupied) -> bool:

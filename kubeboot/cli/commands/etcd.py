@@ -239,12 +239,12 @@ _RECOVER_LOSES = (
 )
 _UNDONE = "the etcd member has its former data again; run `kubeboot up` to check and repair the cluster"
 _JOIN_CONTROL_PLANE = (
-    "to add or rejoin a control plane, run `sudo kubeboot reset --yes` on it if it was one before; then run",
+    "to add a control plane, run `sudo kubeboot etcd set-aside` on it if it was one before; then run",
     "  sudo kubeboot certs upload | sudo kubeboot token create --print-join-command --certificate-key-file -",
     "on this machine, and run the join command that it prints on the other machine",
 )
 _JOIN_MEMBER = (
-    "to add or rejoin an etcd member, run `sudo kubeboot reset --yes` on it if it was one before; then run",
+    "to add an etcd member, run `sudo kubeboot etcd set-aside` on it if it was one before; then run",
     "  `sudo kubeboot etcd export --for members FILE` here, and `sudo kubeboot etcd join FILE` there;",
     "then update the control planes: run `sudo kubeboot etcd export FILE` here, and on the first one run",
     "  `sudo kubeboot init --external-etcd FILE`; run the join command that it prints on the others",

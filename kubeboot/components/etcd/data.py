@@ -21,7 +21,7 @@ from kubeboot import errors, render
 from kubeboot.components.etcd import local_member, stored_members
 from kubeboot.components.etcd.local_member import SEPARATE_LOG
 from kubeboot.config.node import NodeSettings
-from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View, recast
+from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import RemovePath, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
@@ -93,7 +93,8 @@ class MissingData:
     @property
     def is_replaceable(self) -> bool:
         """Whether a member that joins again may put new data there."""
-        return self.has_mount and not (self.has_other_data or self.lacks_log or self.lacks_database)
+        lacks_separate = self.lacks_log and self.log_dir != local_member.default_log_directory(self.path)
+        return self.has_mount and not (self.has_other_data or self.lacks_database or lacks_separate)
 
     @property
     def message(self) -> str:
@@ -272,17 +273,6 @@ class MarkData(Step):
         return local_member.encode_separate_log(self._directory, log_dir)
 
 
-class MarkForJoining(MarkData):
-    """Lets a member start without data. The manifest of a first member would found a cluster, so it goes."""
-
-    def apply(self, target: Target, values: Values) -> None:
-        path = local_member.manifest_path(local_member.ETCD)
-        flags = local_member.manifest_flags(target.host.read(path))
-        if flags and flags.get("initial-cluster-state") != "existing" and not self._has_log(target.host):
-            target.host.remove(path)
-        super().apply(target, values)
-
-
 class MarkRepairedData(MarkData):
     """Lets etcd start with the data of a repair, but not without its log. `way_out` abandons the repair."""
 
@@ -320,11 +310,6 @@ def mark_step(host: str, data_dir: str, requires: Iterable[StepRef], step_id: st
         requires=frozenset(requires),
         data_dir=data_dir,
     )
-
-
-def joining_step(host: str, data_dir: str, requires: Iterable[StepRef]) -> Step:
-    """Like `mark_step`, for a member that gets its data from the others."""
-    return recast(mark_step(host, data_dir, requires), MarkForJoining)
 
 
 def repair_step(host: str, data_dir: str, requires: StepRef, step_id: str, way_out: str) -> Step:

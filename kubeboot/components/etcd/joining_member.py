@@ -129,7 +129,7 @@ def steps_for(
         stacked_etcd.data_dir_step(data_dir, node, etcd_pod, may_start_anew=True),
         _wait_for_turn(node, frozenset({"pki/", "etcd/data-dir", *before})),
         _add_learner(data_dir, node),
-        data.joining_step(node.name, data_dir, {LEARNER, "etcd/data-dir"}),
+        data.mark_step(node.name, data_dir, {LEARNER, "etcd/data-dir"}),
         *data.watch_steps(node),
         _manifest(data_dir, node, etcd_pod),
         *_copy_data(data_dir, node, etcd_pod.path),

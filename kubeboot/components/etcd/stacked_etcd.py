@@ -9,7 +9,7 @@ from kubeboot import render
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.control_plane import availability, static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod, Volume
-from kubeboot.components.etcd import data, local_member
+from kubeboot.components.etcd import data, local_member, set_aside
 from kubeboot.config import derived, etcd_flags, memory
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -54,7 +54,8 @@ class EnsureDataDir(files.EnsureDir):
         if view.host.stat(f"{self.path}/member") and not (self.is_known or self._is_own(view.host)):
             return Blocked(
                 f"{self.path} holds the data of another etcd cluster or member",
-                hint=f"run `kubeboot reset` to delete the data, or move {self.path}/member away to keep it",
+                hint=f"run `{set_aside.COMMAND}` on {self.on}, which keeps the data, and then run the same "
+                "command again",
                 reason="KB_ETCD_DATA",
             )
         return self._check_log(view.host) or super().check(view, values)
