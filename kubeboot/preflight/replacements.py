@@ -6,18 +6,18 @@ A pod outlives the conditions under which it started: a policy may be new, or a 
 from __future__ import annotations
 
 import functools
-import itertools
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Literal, NamedTuple
 
 from kubeboot import unknown
 from kubeboot.components.node import placement
-from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads import replicas, returns
 from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.replicas import Replica, Workload
+from kubeboot.components.workloads.shares import Standing
 from kubeboot.config import syntax
 from kubeboot.engine import known_causes
 from kubeboot.kube.clients import built_in_kinds
@@ -52,10 +52,11 @@ _REFERENCES = {
 }
 """The fields of containers and volumes that refer to an object, with its kind."""
 _BROKEN = re.compile("BackOff|ErrImage|ConfigError")
+"""With these, a plan refuses. For any other pod that is not ready, the run decides by waiting."""
 
 
 class _Obstacle(NamedTuple):
-    kind: Literal["webhook", "denial", "start"]
+    kind: Literal["webhook", "denial", "start", "wait"]
     reason: str
 
 
@@ -64,7 +65,8 @@ def find_obstacles(api: ApiView, pods: Iterable[Replica]) -> Iterator[Finding]:
     ordered = sorted((pod for pod in pods if _is_replaced(pod)), key=_ordinal)
     samples = {pod.controller: pod for pod in ordered}.values()  # A StatefulSet's highest ordinal is last.
     with ThreadPoolExecutor(CONCURRENT_READS, thread_name_prefix="admission") as pool:
-        found = pool.map(_Trial(api).run, samples)
+        trial = _Trial(api, replicas.by_workload(ordered))
+        found = pool.map(trial.run, samples)
         yield from _findings(zip(samples, found, strict=True))
 
 
@@ -100,6 +102,9 @@ def _findings(found: Iterable[tuple[Replica, _Obstacle | None]]) -> Iterator[Fin
         elif kind == "denial":
             message = f"a new pod of {names} would be denied: {reason}"
             yield Finding("PodDenied", message, "change the workload, or the rule that denies its pods")
+        elif kind == "wait":
+            hint = "repair the workload; the run waits for that, and otherwise stops before the eviction"
+            yield Finding("PodCannotStart", f"{names} {reason}", hint, "warning")
         else:
             message = f"a new pod of {names} could not start: {reason}"
             yield Finding("PodCannotStart", message, "provide what the pod needs, or change the workload")
@@ -108,8 +113,8 @@ def _findings(found: Iterable[tuple[Replica, _Obstacle | None]]) -> Iterator[Fin
 class _Trial:
     """Tries the replacements of pods. Each object to which they refer is read once."""
 
-    def __init__(self, api: ApiView) -> None:
-        self._api, self._is_webhook_down = api, False
+    def __init__(self, api: ApiView, evicted: Mapping[Workload, Sequence[Replica]]) -> None:
+        self._api, self._evicted, self._is_webhook_down = api, evicted, False
         self._read_keys = functools.cache(self._read_keys_once)
 
     def run(self, pod: Replica) -> _Obstacle | None:
@@ -134,8 +139,9 @@ class _Trial:
         missing = (
             each for each in self._missing(namespace, new["spec"]) if each in self._missing(namespace, spec)
         )
-        problem = next(itertools.chain(missing, self._broken_siblings(pod, controller)), None)
-        return _Obstacle("start", problem) if problem and not _is_exempt(self._api, pod) else None
+        problem = next(missing, None)
+        obstacle = _Obstacle("start", problem) if problem else self._judge_siblings(pod, controller)
+        return obstacle if obstacle and not _is_exempt(self._api, pod) else None
 
     def _missing(self, namespace: str, spec: Mapping[str, Any]) -> Iterator[str]:
         containers = (*(spec.get("initContainers") or ()), *(spec.get("containers") or ()))
@@ -164,20 +170,27 @@ class _Trial:
             return "has been deleted, and disappears with the pod"
         return frozenset((*(obj.get("data") or ()), *(obj.get("binaryData") or ())))
 
-    def _broken_siblings(self, pod: Replica, controller: Object) -> Iterator[str]:
-        """Find a StatefulSet's pod that holds up the later ones, or that shows a broken new revision."""
-        spec, status = controller.get("spec") or {}, controller.get("status") or {}
+    def _judge_siblings(self, pod: Replica, obj: Object) -> _Obstacle | None:
+        """Find a StatefulSet's pod that holds up the later ones, or that shows a broken revision."""
+        spec, status = obj.get("spec") or {}, obj.get("status") or {}
         if pod.controller.kind != "StatefulSet" or status.get("readyReplicas", 0) >= spec.get("replicas", 1):
-            return
-        is_rolling = status.get("currentRevision") != status.get("updateRevision") and not _partition(spec)
+            return None
+        if not obj or (controller := replicas.controller_of(pod.workload, obj)) is None:
+            return None
         labels = ",".join(map("=".join, (spec.get("selector", {}).get("matchLabels") or {}).items()))
         listed = self._api.list("v1", "Pod", pod.namespace, labels, keep=replicas.replica_of)
-        ordered = sorted((each for each in listed if each.controller == pod.controller), key=_ordinal)
-        for other in (each for each in ordered if _BROKEN.search(each.problem)):
-            if spec.get("podManagementPolicy") == "OrderedReady" and _ordinal(other) < _ordinal(pod):
-                yield f"it is created only once {other.name} is ready: {other.problem}"
-            elif is_rolling and other is ordered[-1]:
-                yield f"it would get the new revision, with which {other.name} fails: {other.problem}"
+        own = [each for each in listed if each.controller == pod.controller]
+        ready, unready = [each for each in own if each.is_ready], [each for each in own if not each.is_ready]
+        standing = Standing(controller=controller, ready=ready, unready=unready, expected=len(own))
+        found = [
+            (each.cause, each.witness)
+            for evicted in self._evicted[pod.workload]
+            for each in returns.of_stateful_set(standing, evicted)
+            if each.witness
+        ]
+        if broken := next((cause for cause, witness in found if _BROKEN.search(witness.problem)), None):
+            return _Obstacle("start", f"its controller {broken}")
+        return _Obstacle("wait", found[0][0]) if found else None
 
 
 def _ordinal(pod: Replica) -> tuple[int, str]:

@@ -12,7 +12,7 @@ import pytest
 
 from kubeboot.actions.machine import affiliation
 from kubeboot.cli.cluster_sources import Choice
-from kubeboot.components.workloads.ledger import Health
+from kubeboot.components.workloads.health import Health
 from kubeboot.steps.files import EnsureFile
 from tests.model.commands import CONTROL_PLANE, WORKER, Command, Source, Way
 from tests.model.script import Script
@@ -81,9 +81,9 @@ def _without_evictions(plan: Any, *arguments: Any, **options: Any) -> Any:
     return plan(*arguments, **options).only(lambda step: step.id != "os/drain")
 
 
-def _forgiving(judge: Any, ledger: Any, pod: Any, *more: Any) -> Health:
-    health = judge(ledger, pod, *more)
-    return Health.READY if health is Health.CRASHED and pod.is_ready else health
+def _forgiving(judge: Any, seen: Any, *more: Any) -> Health:
+    health = judge(seen, *more)
+    return Health.READY if health is Health.CRASHED and seen.pod.is_ready else health
 
 
 def _create_from_addresses(script: Script) -> None:
@@ -162,7 +162,7 @@ _LEDGER, _VIEW = "components.workloads.ledger.Ledger", "components.workloads.vie
 MAINTENANCE_BUGS = {
     "a starting pod is taken for a failing one": Bug(_SHORT, {f"{_VIEW}.unready_for": lambda *_: math.inf}),
     "a pod that has crashed counts while it is ready": Bug(
-        f"had crashed|{_UNREADY}", {f"{_LEDGER}._judge": _forgiving}
+        f"had crashed|{_UNREADY}", {"components.workloads.health.judge": _forgiving}
     ),
     "nothing is checked at the end": Bug(
         _UNREADY, {"actions.workloads.guard.WorkloadGuard.finish": _nothing}
@@ -170,6 +170,9 @@ MAINTENANCE_BUGS = {
     "parallel drains do not know of each other's evictions": Bug(_SHORT, {f"{_LEDGER}.take": _nothing}),
     "pods that stay go down at any time": Bug(
         _SHORT, {"components.workloads.shares.Standing.allows_together": lambda *_: True}
+    ),
+    "every controller is taken to bring back its pods": Bug(
+        "could not bring", {"components.workloads.returns.find_obstacle": lambda *_, **__: None}
     ),
     "each ReplicaSet of a Rollout is a workload": Bug(_SHORT, {f"{_VIEW}.owner_of": lambda _, __, own: own}),
     "a resumed run forgets its expectations": Bug(f"{_SHORT}|{_UNREADY}", {f"{_LEDGER}.restore": _nothing}),

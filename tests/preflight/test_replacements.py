@@ -232,23 +232,26 @@ def test_a_secret_that_a_webhook_creates_only_for_a_real_pod_is_not_missing() ->
 
 
 @pytest.mark.parametrize(
-    ("policy", "revision", "broken", "reason", "is_refused"),
+    ("policy", "revision", "broken", "reason", "level"),
     [
-        ("OrderedReady", "old", "x-0", "CrashLoopBackOff", True),
-        ("OrderedReady", "old", "x-0", "ContainerCreating", False),
-        ("OrderedReady", "old", "x-10", "CrashLoopBackOff", False),
-        ("Parallel", "old", "x-0", "CrashLoopBackOff", False),
-        ("Parallel", "new", "x-0", "CrashLoopBackOff", False),
-        ("Parallel", "new", "x-10", "ImagePullBackOff", True),
+        ("OrderedReady", "old", "x-0", "CrashLoopBackOff", "error"),
+        ("OrderedReady", "old", "x-0", "ContainerCreating", "warning"),
+        ("OrderedReady", "old", "x-10", "CrashLoopBackOff", ""),
+        ("Parallel", "old", "x-0", "CrashLoopBackOff", ""),
+        ("Parallel", "new", "x-0", "CrashLoopBackOff", ""),
+        ("Parallel", "new", "x-10", "ImagePullBackOff", "error"),
+        ("Parallel", "new", "x-10", "ContainerCreating", "warning"),
     ],
 )
 def test_a_statefulsets_pod_cannot_start_behind_a_broken_one_or_with_a_broken_revision(
-    policy: str, revision: str, broken: str, reason: str, is_refused: bool
+    policy: str, revision: str, broken: str, reason: str, level: str
 ) -> None:
     owner = controller("StatefulSet", replicas=11, podManagementPolicy=policy)
     owner["status"] = {"readyReplicas": 1, "currentRevision": "old", "updateRevision": revision}
     status = {"containerStatuses": [{"name": "main", "state": {"waiting": {"reason": reason}}}]}
-    other = edited(pod(broken, owner="StatefulSet", ready=False), status=status)
-    found = findings(Admitting(), owner, other, pod("x-2", owner="StatefulSet"))
-    assert [each.name for each in found] == (["PodCannotStart"] if is_refused else [])
+    labels = {"labels": {"controller-revision-hash": revision if broken == "x-10" else "old"}}
+    other = edited(pod(broken, owner="StatefulSet", ready=False), status=status, metadata=labels)
+    own = edited(pod("x-2", owner="StatefulSet"), metadata={"labels": {"controller-revision-hash": "old"}})
+    found = findings(Admitting(), owner, other, own)
+    assert [(each.name, each.level) for each in found] == ([("PodCannotStart", level)] if level else [])
     assert all(broken in each.message and reason in each.message for each in found)

@@ -120,11 +120,26 @@ class WorkloadGuard:
     def choose_batch(self, nodes: Sequence[str], size: int | None = None) -> Sequence[str]:
         """Return the first of these Nodes, and others that can be disrupted together with it."""
         size = size or self._ledger.max_unavailable
-        if not self._options.waits or min(size, len(nodes)) == 1:
-            return nodes[:size]
         unfinished = [node for node in nodes if node in self._unfinished]
+        if not self._options.waits or (min(size, len(nodes)) == 1 and len(unfinished) < 2):
+            return nodes[:size]
         with self._ledger.current():
-            return batches.choose(self._ledger, unfinished or nodes, self._drained, size)
+            if not unfinished:
+                return batches.choose(self._ledger, nodes, self._drained, size)
+            # A Node that need not wait goes first, because its return may be what the others wait for.
+            if free := [node for node in unfinished if not self._must_wait(node)]:
+                return batches.choose(self._ledger, free, self._drained, size)
+            return unfinished[:size] if self._lack_room(unfinished) else unfinished[:1]
+
+    def _must_wait(self, node: str) -> bool:
+        batch = Batch(self._ledger, self._tell, [node], [node])
+        return bool(batch.find_conflicts(self._drained)) or self._lack_room([node])
+
+    def _lack_room(self, nodes: Iterable[str]) -> bool:
+        """Return whether drains need the room that cordons withhold. In one batch, they can step aside."""
+        pods = self._ledger.serving(pod for node in nodes for pod in self._view.on(node))
+        drained = {pod.workload for pod in pods if pod.node in self._drained and not pod.stays}
+        return any(each.lacks_room and not each.spare for each in self._ledger.standings(drained))
 
     def before(self, machines: Mapping[str, str], *, leaves: bool = False, stops_pods: bool = True) -> None:
         """Wait until the work on these machines may begin, and record what must be ready afterwards.
@@ -142,9 +157,9 @@ class WorkloadGuard:
             return
         self._inherit()
         self._attendance.expect(self._attendance.expected.intersection(nodes))
-        batch = Batch(self._ledger, self._tell, nodes, resumed, leaves=leaves)
-        # The other Nodes of an interrupted batch may hold a share. Evictions and reboots still wait.
-        is_gated = stops_pods and self._options.stops and not (resumed and self._unfinished)
+        interrupted = resumed | self._unfinished if resumed else resumed
+        batch = Batch(self._ledger, self._tell, nodes, interrupted, leaves=leaves)
+        is_gated = stops_pods and self._options.stops
         if self._options.health_check:
             if self._options.waits:
                 self._wait_for_start(batch, is_resumed=bool(resumed), is_gated=is_gated)
@@ -152,6 +167,7 @@ class WorkloadGuard:
         if self._options.waits:
             self._wait_for_start(batch, is_resumed=bool(resumed), is_gated=is_gated)
             with self._view.last():
+                self._ledger.update()
                 homeless = [pod for pod in batch.begin() if leaves or pod.node in self._drained]
             self._batch, self._disrupted = batch, {*self._disrupted, *nodes}
             if batch.workloads:
@@ -168,11 +184,19 @@ class WorkloadGuard:
         away = {*batch.turns, *self._unfinished}
         inherited = set() if is_resumed else {each for left in self._inherited.values() for each in left}
 
-        def find_lacking() -> Sequence[Standing]:
-            owing = self._find_owing(earlier) or self._find_owing(batch.find_serving(inherited))
-            return owing or (batch.find_conflicts(drained) if is_gated else ())
+        conflicts: Sequence[Standing] = ()
 
-        self._wait(find_lacking, lambda: () if is_resumed else self._attendance.describe_failed(away))
+        def find_lacking() -> Sequence[Standing]:
+            nonlocal conflicts
+            owing = self._find_owing(earlier) or self._find_owing(batch.find_serving(inherited))
+            conflicts = batch.find_conflicts(drained) if is_gated and not owing else ()
+            self._ledger.wait_for(conflicts)
+            return owing or conflicts
+
+        def find_failed() -> Sequence[str]:
+            return () if is_resumed else self._attendance.describe_failed(away)
+
+        self._wait(find_lacking, find_failed, lambda: conflicts)
 
     def _check_health(self, machines: Mapping[str, str]) -> None:
         for machine, name in machines.items():
@@ -234,12 +258,17 @@ class WorkloadGuard:
         return [each for each in self._ledger.standings(workloads) if each.owed]
 
     def _wait(
-        self, find_lacking: Callable[[], Sequence[Standing]], find_failed: Callable[[], Sequence[str]]
+        self,
+        find_lacking: Callable[[], Sequence[Standing]],
+        find_failed: Callable[[], Sequence[str]],
+        conflicts: Callable[[], Sequence[Standing]] = tuple,
     ) -> None:
         try:
             Wait(self._ledger, self._tell).until(find_lacking, find_failed)
         except errors.TimedOut as error:
             if self._options.stops:
+                with self._view.last():
+                    self._ledger.insist(conflicts())
                 self._save()
                 raise
             state = error.state if isinstance(error, NotRecovered) else error.message

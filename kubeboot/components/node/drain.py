@@ -208,10 +208,10 @@ class Drain(Step):
                     return not pods
             if held := self.turn.held_by_budgets(self.within) if self.turn else ():
                 raise self._timed_out(api, pods, progress.refusals, observed, held)
+            for pod in chosen:
+                progress.note(pod, self._evict(api, pod), deadline.elapsed)
             for pod in offered:
-                if pod in chosen:
-                    progress.note(pod, self._evict(api, pod), deadline.elapsed)
-                else:
+                if pod not in chosen:
                     progress.pause(pod, observed)
             # Slow responses do not count: only a pod that was seen after its limit fails the drain.
             deadline.seconds = progress.limit(pods, self.within, observed) + deadline.elapsed - observed

@@ -6,7 +6,7 @@ import dataclasses
 import functools
 import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
 
 from kubeboot.components.workloads.ledger import Ledger
 from kubeboot.components.workloads.replicas import Replica, Workload
@@ -22,6 +22,8 @@ _CHOICE = 6
 class Load:
     """What the work on one Node costs. The pods that are `moving` are down briefly, the others throughout."""
 
+    pods: Sequence[Replica]
+    evicted: Sequence[Replica]
     moving: Sequence[Replica]
     counts: Counter[Workload]
     staying: Counter[Workload]
@@ -29,9 +31,16 @@ class Load:
     @classmethod
     def of(cls, ledger: Ledger, node: str, *, is_drained: bool) -> Load:
         pods, places = ledger.serving(ledger.view.on(node)), ledger.view.places
-        moving = [pod for pod in pods if is_drained and not pod.stays and places.can_move(pod)]
+        evicted = [pod for pod in pods if is_drained and not pod.stays]
+        moving = [pod for pod in evicted if places.can_move(pod)]
         counts = Counter(pod.workload for pod in pods)
-        return cls(moving, counts, counts - Counter(pod.workload for pod in moving))
+        return cls(pods, evicted, moving, counts, counts - Counter(pod.workload for pod in moving))
+
+    @property
+    def in_place(self) -> Sequence[Replica]:
+        """The pods that go down without an eviction."""
+        evicted = {pod.uid for pod in self.evicted}
+        return [pod for pod in self.pods if pod.uid not in evicted]
 
 
 def find_conflicts(
@@ -41,6 +50,15 @@ def find_conflicts(
     staying = sum((load.staying for load in loads), Counter[Workload]())
     standings = ledger.standings(dict.fromkeys(each for load in loads for each in load.counts))
     return [s for s in standings if not s.allows_together(staying[s.workload] or 1, already_down(s))]
+
+
+def find_closed_budgets(
+    ledger: Ledger, pods: Sequence[Replica], tied: Collection[str] = ()
+) -> list[Standing]:
+    """Return the workloads whose budgets do not let these pods go down in place now."""
+    going = {pod.uid for pod in pods}
+    found = ((cover.against_stop(going, tied), pod) for cover, pod in ledger.covers(pods))
+    return [s.held_by(why) for why, pod in found if why for s in ledger.standings([pod.workload])]
 
 
 def choose(ledger: Ledger, nodes: Sequence[str], drained: Container[str], size: int) -> list[str]:
@@ -61,6 +79,9 @@ class _Draft:
         self._ledger = ledger
         self.nodes: set[str] = set()
         self._counts, self._staying = Counter[Workload](), Counter[Workload]()
+        self._pods: set[str] = set()
+        self._down: set[str] = set()
+        """The UIDs of their pods, and of those that are down throughout."""
         self._bound_for: dict[str, list[Replica]] = defaultdict(list)
         """For each other Node, moving pods that it could take."""
 
@@ -72,6 +93,19 @@ class _Draft:
             else:
                 most = turns if standing.spare and not (self._staying[each] or load.staying[each]) else 1
                 fits = self._counts[each] + load.counts[each] <= most * standing.spare
+            if not fits:
+                return False
+        return self._fits_budgets(load, turns)
+
+    def _fits_budgets(self, load: Load, turns: float) -> bool:
+        """A Node may exceed a budget only alone. Evictions can take turns, unless other pods stay down."""
+        own, down = _uids(load.pods), self._down | (_uids(load.pods) - _uids(load.moving))
+        for cover, _ in self._ledger.covers(load.pods):
+            if not cover.count(self._pods):
+                fits = cover.against_stop(_uids(load.in_place)) is None
+            else:
+                most = turns if cover.spare and not cover.count(down) else 1
+                fits = cover.count(self._pods | own) <= most * cover.spare
             if not fits:
                 return False
         return True
@@ -86,5 +120,11 @@ class _Draft:
                 self._counts + load.counts,
                 self._staying + load.staying,
             )
+            self._pods |= _uids(load.pods)
+            self._down |= _uids(load.pods) - _uids(load.moving)
             for place, pod in found:
                 self._bound_for[place or ""].append(pod)
+
+
+def _uids(pods: Iterable[Replica]) -> set[str]:
+    return {pod.uid for pod in pods}

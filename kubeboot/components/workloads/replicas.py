@@ -69,6 +69,8 @@ class Replica:
     workload: Workload
     """The owner of a ReplicaSet, and otherwise the controller."""
     constraints: Constraints
+    images: int
+    """Identifies its images, which can be edited in a pod."""
     is_lasting: bool
     """Whether the pod is meant to keep running, unlike that of a Job. Static pods do not count."""
     stays: bool
@@ -126,8 +128,43 @@ class Replica:
         return self.reason == TERMINATING
 
     @property
+    def is_superseded(self) -> bool:
+        """A ReplicaSet creates the replacement without waiting for the pod's end."""
+        return self.is_terminating and self.controller.kind == "ReplicaSet"
+
+    @property
     def problem(self) -> str:
         return self.reason + self.details
+
+    @property
+    def ordinal(self) -> int | None:
+        """Its number, if it belongs to a StatefulSet."""
+        number = self.name.rpartition("-")[2]
+        return int(number) if self.controller.kind == "StatefulSet" and number.isdecimal() else None
+
+    @property
+    def revision(self) -> str:
+        return self.labels.get("controller-revision-hash", "")
+
+    def is_made_like(self, other: Replica) -> bool:
+        """Return whether both pods are from the same template."""
+        is_same_revision = self.controller == other.controller and self.revision == other.revision
+        return is_same_revision and self.images == other.images
+
+
+class Members(NamedTuple):
+    """How a StatefulSet creates its pods."""
+
+    ordinals: range
+    is_ordered: bool = True
+    partition: int = 0
+    current_revision: str = ""
+    update_revision: str = ""
+
+    def revision_for(self, ordinal: int) -> str:
+        """Return the revision of a new pod. Only a partition reliably keeps the current one."""
+        is_kept = ordinal < self.ordinals.start + self.partition
+        return self.current_revision if is_kept else self.update_revision
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,6 +182,7 @@ class Controller:
     is_exempt: bool = False
     refusal: str = ""
     """Why it cannot create pods."""
+    members: Members | None = None
 
 
 _shared = functools.lru_cache(maxsize=256)(Workload)
@@ -185,6 +223,7 @@ def replica_of(pod: Object) -> Replica:
         controller=controller,
         workload=workload,
         constraints=Constraints.of(pod),
+        images=hash(tuple(each.get("image") for each in spec.get("containers") or ())),
         is_lasting=spec.get("restartPolicy", "Always") == "Always" and not is_static,
         stays=is_static or controller.is_daemon_set or object_status.has_ended(pod),
         is_pinned=bool(placement.is_pinned(pod)),
@@ -226,6 +265,18 @@ def controller_of(workload: Workload, obj: Object | None) -> Controller | None:
         min_ready=seconds if isinstance(seconds := spec.get("minReadySeconds"), int) else 0,
         is_exempt=placement.is_exempt(obj),
         refusal=object_status.condition_message(obj, "ReplicaFailure") or "" if default else "",
+        members=_members(spec, status) if default and workload.kind == "StatefulSet" else None,
+    )
+
+
+def _members(spec: Mapping[str, Any], status: Mapping[str, Any]) -> Members:
+    start = (spec.get("ordinals") or {}).get("start", 0)
+    return Members(
+        ordinals=range(start, start + spec.get("replicas", 1)),
+        is_ordered=spec.get("podManagementPolicy") != "Parallel",
+        partition=((spec.get("updateStrategy") or {}).get("rollingUpdate") or {}).get("partition") or 0,
+        current_revision=status.get("currentRevision", ""),
+        update_revision=status.get("updateRevision", ""),
     )
 
 

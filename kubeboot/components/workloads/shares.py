@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from kubeboot.components.workloads.replicas import UNSCHEDULABLE, Controller, Replica, Workload
 from kubeboot.components.workloads.view import Budget
@@ -12,24 +13,46 @@ SMALL = 10
 """A workload with at most this many replicas loses one at a time."""
 
 
+class Obstacle(NamedTuple):
+    """Why a disruption must wait although the share allows it. `cause` follows the workload's name."""
+
+    cause: str
+    advice: str
+    witness: Replica | None = None
+    """The pod that shows it."""
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Standing:
     """How many replicas a workload has now, and how many it should have."""
 
     controller: Controller
     ready: Sequence[Replica]
-    unready: Sequence[Replica]
-    """All other pods that have not ended."""
-    starting: Sequence[Replica]
-    """Those of the others that may still become ready, or that have yet to stay so."""
+    proven: Sequence[Replica] = ()
+    """The ready pods without the new ones that may yet crash as an earlier one did."""
+    unready: Sequence[Replica] = ()
+    """All pods that are not ready and have not ended. The next four fields have some of these."""
+    starting: Sequence[Replica] = ()
+    """They may still become ready, or have yet to stay so."""
+    leaving: Sequence[Replica] = ()
+    failing: Sequence[Replica] = ()
+    """They have crashed or are late, although no Node has failed them."""
+    cut_off: Sequence[Replica] = ()
+    """Their Nodes are down."""
     expected: int
     """Includes the replicas that are starting or missing, but not those that were already failing."""
-    owed: int
+    owed: int = 0
     """How many of the replicas that were ready before a disruption are not ready again."""
-    has_crashed: bool
+    has_crashed: bool = False
     """Whether one of those has crashed."""
-    budget: Budget | None
-    max_unavailable: int
+    overdue: Sequence[Replica] = ()
+    """The pods that have failed while the run waited for them."""
+    budget: Budget | None = None
+    max_unavailable: int = 1
+    obstacle: Obstacle | None = None
+
+    def held_by(self, obstacle: Obstacle) -> Standing:
+        return dataclasses.replace(self, obstacle=obstacle)
 
     @property
     def workload(self) -> Workload:
@@ -38,6 +61,11 @@ class Standing:
     @property
     def missing(self) -> int:
         return max(self.expected - len(self.ready), 0)
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether a pod is missing that has not even been created, and that no unready pod holds up."""
+        return self.missing > 0 and not self.unready
 
     @property
     def lacks_room(self) -> bool:

@@ -30,6 +30,8 @@ def summarize(lacking: Sequence[Standing], failed: Sequence[str]) -> str:
     """Return the progress line of a wait. It has only the reason of each pod, which rarely changes."""
 
     def describe(standing: Standing) -> str:
+        if standing.obstacle:
+            return f"{standing.workload} {standing.obstacle.cause}"
         if pod := _culprit(standing):
             return f"{_describe(standing)} ({pod.reason})"
         has_restarted = any(each.crash for each in standing.unready) and not is_settling(standing)
@@ -43,7 +45,7 @@ def summarize(lacking: Sequence[Standing], failed: Sequence[str]) -> str:
 
 def is_settling(standing: Standing) -> bool:
     """Return whether enough pods are ready, and only have to stay so."""
-    return _count_ready(standing) >= standing.expected
+    return _count_ready(standing) >= standing.expected and not standing.obstacle
 
 
 def explain(api: ApiView, lacking: Sequence[Standing], failed: Sequence[str], waited: float) -> NotRecovered:
@@ -54,6 +56,7 @@ def explain(api: ApiView, lacking: Sequence[Standing], failed: Sequence[str], wa
     if lacking:
         workload = lacking[0].workload
         repair = _MAKE_ROOM if lacking[0].lacks_room else f"repair it (see `{workload.kubectl('describe')}`)"
+        repair = lacking[0].obstacle.advice if lacking[0].obstacle else repair
         annotate = workload.kubectl("annotate")
     else:
         repair, annotate = "repair or remove that Node", "kubectl annotate node NAME"
@@ -69,6 +72,8 @@ def explain(api: ApiView, lacking: Sequence[Standing], failed: Sequence[str], wa
 
 def describe_cause(api: ApiView, standing: Standing) -> str:
     """Describe a workload that falls short, with the reason that Kubernetes gives."""
+    if standing.obstacle:
+        return f"{standing.workload} {standing.obstacle.cause}"
     return f"{_describe(standing)}: {standing.controller.refusal or _find_cause(api, standing)}"
 
 

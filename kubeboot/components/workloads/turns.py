@@ -5,14 +5,15 @@ from __future__ import annotations
 import contextlib
 import enum
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from kubeboot import timeouts
-from kubeboot.components.workloads import batches, replicas
+from kubeboot.components.workloads import batches, replicas, returns
 from kubeboot.components.workloads.batches import Load
-from kubeboot.components.workloads.ledger import DOUBTFUL, STEADY, Ledger
+from kubeboot.components.workloads.health import DOUBTFUL, STEADY
+from kubeboot.components.workloads.ledger import Ledger
 from kubeboot.components.workloads.replicas import Replica, Workload
-from kubeboot.components.workloads.shares import Standing
+from kubeboot.components.workloads.shares import Obstacle, Standing
 from kubeboot.components.workloads.wait import Wait
 from kubeboot.config import versions
 
@@ -30,7 +31,8 @@ class _State(enum.Enum):
 class Batch:
     """The Nodes that are disrupted together. Their waits expire only while none of them makes progress.
 
-    `leaves`: the Nodes are being removed. `resumed` are those at which an earlier run has stopped.
+    `leaves`: the Nodes are being removed. `resumed` are those at which an earlier run has stopped. Any of
+    them that are not among `nodes` come later.
     """
 
     def __init__(
@@ -44,16 +46,42 @@ class Batch:
     ) -> None:
         self.ledger, self.wait, self.leaves = ledger, Wait(ledger, tell), leaves
         self.turns = {node: Turn(self, node, is_resumed=node in resumed) for node in nodes}
+        self._postponed = [Turn(self, node, is_resumed=True) for node in resumed if node not in self.turns]
         self.workloads: dict[Workload, None] = {}
         """Those that have had a serving pod on these Nodes."""
 
     def find_conflicts(self, drained: Collection[str]) -> list[Standing]:
         """Return the workloads because of which the work cannot begin. Call it while the view is read."""
-        loads = [Load.of(self.ledger, node, is_drained=node in drained) for node in self.turns]
-        found = batches.find_conflicts(
-            self.ledger, loads, lambda standing: sum(each.count_own(standing) for each in self.turns.values())
-        )
-        return [each for each in found if not (self.leaves and each.workload.is_daemon_set)]
+        loads = {node: Load.of(self.ledger, node, is_drained=node in drained) for node in self.turns}
+        found = [
+            each
+            for each in batches.find_conflicts(self.ledger, [*loads.values()], self._count_held)
+            if not self._is_left_to_drains(each, loads)
+        ]
+        for node, load in loads.items():
+            found += self.turns[node].find_unreturning(load.moving, together=False)
+            staying = [pod for pod in load.evicted if pod not in load.moving]
+            found += self.turns[node].find_unreturning(staying, together=True)
+        in_place = [] if self.leaves else [pod for load in loads.values() for pod in load.in_place]
+        tied = find_tied(self.ledger, in_place, (*self.turns.values(), *self._postponed))
+        found += batches.find_closed_budgets(self.ledger, in_place, tied)
+        first = {each.workload: each for each in reversed(found)}
+        return [
+            first[each]
+            for each in dict.fromkeys(each.workload for each in found)
+            if not (self.leaves and each.is_daemon_set)
+        ]
+
+    def _count_held(self, standing: Standing) -> int:
+        """Return how many missing replicas only the return of the batch's Nodes can restore."""
+        own = sum(each.count_own(standing) for each in self.turns.values())
+        return own + sum(len(each.find_tied(standing)) for each in self._postponed)
+
+    def _is_left_to_drains(self, standing: Standing, loads: Mapping[str, Load]) -> bool:
+        """The cordons of an interrupted batch may withhold the room. Each eviction is still checked."""
+        own = [(self.turns[node], load) for node, load in loads.items() if load.counts[standing.workload]]
+        is_moving = all(turn.is_resumed and not load.staying[standing.workload] for turn, load in own)
+        return is_moving and standing.lacks_room
 
     def find_serving(self, workloads: Collection[Workload]) -> Collection[Workload]:
         """Return those of these workloads that the work would disrupt. Call it while the view is read."""
@@ -86,7 +114,7 @@ class Turn:
     """
 
     def __init__(self, batch: Batch, node: str, *, is_resumed: bool) -> None:
-        self._batch, self._ledger, self.node, self._is_resumed = batch, batch.ledger, node, is_resumed
+        self._batch, self._ledger, self.node, self.is_resumed = batch, batch.ledger, node, is_resumed
         self.view = batch.ledger.view
         self._state = _State.IDLE
         self._blocked: Sequence[Standing] = ()
@@ -126,7 +154,9 @@ class Turn:
         """Wait until the pods that are still on the Node may go down, and count them as missing."""
 
         def take() -> Sequence[Standing]:
-            blocked = self._find_blocked(self._ledger.serving(self.view.on(self.node)))
+            pods = self._ledger.serving(self.view.on(self.node))
+            tied = find_tied(self._ledger, pods, [self])
+            blocked = self._find_blocked(pods) or batches.find_closed_budgets(self._ledger, pods, tied)
             self._hold(blocked)
             for pod in () if blocked else self.note_pods(reboots=reboots):
                 self._ledger.doubt(pod, reboots=reboots)
@@ -146,9 +176,9 @@ class Turn:
 
         Call it while the current view is read. Raise NotRecovered if the batch has waited too long.
         """
+        self._ledger.update()
         for pod in offered:  # An earlier request may have failed.
             self._ledger.give_back(pod)
-        self._ledger.attendance.update()
         serving = self._ledger.serving(offered)
         self._ledger.expect(serving)
         self._batch.workloads |= dict.fromkeys(pod.workload for pod in serving)
@@ -157,7 +187,12 @@ class Turn:
         if all(pod.uid in self._refused for pod in moving):  # Their operator may be waiting for the others.
             uids = {pod.uid for pod in moving}
             staying = [pod for pod in serving if pod.uid not in uids]
-            blocked += (conflicts := self._find_blocked(staying))
+            conflicts = (
+                self._find_blocked(staying)
+                or self.find_unreturning(staying, together=True)
+                or self._find_closed_budgets(staying)
+            )
+            blocked += conflicts
             chosen += [] if conflicts else [pod for pod in offered if pod.uid not in uids]
             for pod in () if conflicts else staying:
                 self._together.add(pod.uid)
@@ -167,7 +202,7 @@ class Turn:
             if self._batch.wait.has_expired:
                 raise self._batch.wait.error(blocked)
             self._batch.wait.report(blocked)
-        return chosen
+        return sorted(chosen, key=lambda pod: -(pod.ordinal or 0))  # Earlier members are needed for longer.
 
     def note_eviction(self, pod: Replica, *, is_accepted: bool) -> None:
         with self.view.last():
@@ -213,20 +248,49 @@ class Turn:
 
     def count_own(self, standing: Standing) -> int:
         """Return how many missing replicas cannot be ready before the work on this Node has ended."""
-        own, nodes = self._evicted_together[standing.workload], self.view.nodes
-        suspects = (
-            standing.unready if self._is_resumed else [pod for pod in standing.starting if not pod.node]
-        )
+        return max(self._evicted_together[standing.workload], len(self.find_tied(standing)))
+
+    def find_tied(self, standing: Standing) -> Sequence[Replica]:
+        """Return the pods of these replicas."""
+        nodes = self.view.nodes
+        suspects = standing.unready if self.is_resumed else [pod for pod in standing.starting if not pod.node]
         if not suspects or self.node not in nodes:
-            return own
+            return ()
         restored = self.view.places_among({**nodes, self.node: nodes[self.node].back_in_service()}.values())
+        is_postponed = self.node not in self._batch.turns
 
         def is_tied(pod: Replica) -> bool:
-            if pod.node:
-                return not pod.is_terminating and (pod.node == self.node or restored.shares_volume(pod))
-            return not self.view.places.can_move(pod) and restored.can_move(pod)
+            if not pod.node:
+                return not self.view.places.can_move(pod) and restored.can_move(pod)
+            if is_postponed:  # On a Node that works, a pod starts without the run's help.
+                return pod.node == self.node and pod in standing.cut_off
+            return not pod.is_terminating and (pod.node == self.node or restored.shares_volume(pod))
 
-        return max(own, sum(map(is_tied, suspects)))
+        return [pod for pod in suspects if is_tied(pod)]
+
+    def find_unreturning(self, pods: Sequence[Replica], *, together: bool) -> list[Standing]:
+        """Return the workloads whose controllers could not bring back one of these pods."""
+        groups, found = replicas.by_workload(pods), []
+        for standing in self._ledger.standings(groups):
+            group = groups[standing.workload]
+            parts = [group] if together else [[pod] for pod in group]
+            if obstacle := next(filter(None, (self._find_obstacle(standing, each) for each in parts)), None):
+                found.append(standing.held_by(obstacle))
+        return found
+
+    def _find_obstacle(self, standing: Standing, going: Sequence[Replica]) -> Obstacle | None:
+        """A Node that leaves restores nothing, which does not matter to pods that have no other place."""
+        if not (standing.unready or standing.controller.refusal or standing.controller.members):
+            return None
+        needs_room = self._batch.leaves and not all(map(self._batch.is_homeless, going))
+        tied = () if needs_room else [pod.name for pod in self.find_tied(standing) if pod.node != self.node]
+        return returns.find_obstacle(standing, going, tied, needs_room=needs_room)
+
+    def _find_closed_budgets(self, pods: Sequence[Replica]) -> list[Standing]:
+        """Return the workloads whose budgets would let these pods be evicted only by mistake."""
+        ledger, going = self._ledger, {pod.uid for pod in pods}
+        found = ((cover.against_eviction(going, ledger.taken), pod) for cover, pod in ledger.covers(pods))
+        return [s.held_by(why) for why, pod in found if why for s in ledger.standings([pod.workload])]
 
     def _can_move(self, pod: Replica) -> bool:
         away = {each.node for each in self._active()}
@@ -241,12 +305,29 @@ class Turn:
             order = sorted(
                 (pod for pod in group if pod.uid in ready), key=lambda pod: pod.uid in self._refused
             )
-            free = group if self._has_no_room(standing) else order[: standing.spare]
+            candidates, most = (group, len(group)) if self._has_no_room(standing) else (order, standing.spare)
+            free, held = self._take_returning(standing, candidates, most)
             chosen += free
-            blocked += [] if free else [standing]
-        for pod in chosen:
-            self._ledger.take(pod)
+            blocked += [] if free else [held]
         return chosen, blocked
+
+    def _take_returning(
+        self, standing: Standing, pods: Sequence[Replica], most: int
+    ) -> tuple[list[Replica], Standing]:
+        """Take at most this many of the pods. Return them, and the standing with any other's obstacle."""
+        free: list[Replica] = []
+        held = standing
+        for pod in pods:
+            if len(free) == most:
+                break
+            if obstacle := self._find_obstacle(standing, [*free, pod]):
+                held = standing.held_by(obstacle)
+            elif closed := self._find_closed_budgets([pod]):
+                held = closed[0]
+            else:
+                free.append(pod)
+                self._ledger.take(pod)
+        return free, held
 
     def _has_no_room(self, standing: Standing) -> bool:
         """Return whether a Deployment's replacements fit nowhere else, and it serves from another Node."""
@@ -277,9 +358,17 @@ class Turn:
     def _hold(self, blocked: Sequence[Standing]) -> None:
         if any(each._state is _State.WORKING for each in self._active()):
             self._batch.wait.restart()
+        self._ledger.wait_for(blocked)
         self._state, self._blocked = _State.WAITING if blocked else _State.WORKING, blocked
 
     def _active(self) -> list[Turn]:
         return [
             each for each in self._batch.turns.values() if each._state in (_State.WORKING, _State.WAITING)
         ]
+
+
+def find_tied(ledger: Ledger, pods: Sequence[Replica], turns: Iterable[Turn]) -> Collection[str]:
+    """Name the pods under the same budgets as these that only the return of the turns' Nodes can restore."""
+    unready = [pod for cover, _ in ledger.covers(pods) for pod in cover.unready]
+    standings = ledger.standings(replicas.by_workload(unready))
+    return {pod.name for turn in turns for standing in standings for pod in turn.find_tied(standing)}

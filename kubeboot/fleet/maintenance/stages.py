@@ -39,7 +39,7 @@ class ClusterMaintenance(StagedRun):
         interrupted = [each.task for each in self._needs.values() if each.is_interrupted]
         workers = self._waiting("worker")
         table = (
-            ("finish the machines of the interrupted run", self._change_in_turn, interrupted),
+            ("finish the machines of the interrupted run", self._resume, interrupted),
             ("one worker as a canary", self._change_together, workers[:1]),
             (f"the other workers, {_at_a_time(self._batch_size)}", self._change_in_batches, workers[1:]),
             ("load balancers, one at a time", self._change_in_turn, self._waiting("load_balancer")),
@@ -112,6 +112,11 @@ class ClusterMaintenance(StagedRun):
     @property
     def _batch_size(self) -> int:
         return self._options.batch_size(len(self._run.options.inventory.with_role("worker")))
+
+    def _resume(self, tasks: Sequence[Task]) -> None:
+        """The guard orders the workers, because one may have to wait for the return of another."""
+        self._change_in_turn([task for task in tasks if task.machine.role != "worker"])
+        self._change_in_batches([task for task in tasks if task.machine.role == "worker"])
 
     def _change_in_batches(self, tasks: Sequence[Task]) -> None:
         for batch in self._run.disruptions.split(tasks, self._batch_size):

@@ -26,10 +26,11 @@ class Disruptions:
         self.guard.begin({*filter(None, _nodes(tasks).values())}, drained, limit)
 
     def batches(self, workers: Sequence[Task], size: int | None = None) -> Iterator[list[Task]]:
-        """Yield one worker as a canary, and then the others as `split` does."""
-        ordered = sorted(workers, key=lambda task: not self.guard.is_unfinished(task.on))
-        yield from self.split(ordered[:1])
-        yield from self.split(ordered[1:], size)
+        """Yield one worker as a canary, or an interrupted batch, and then the others as `split` does."""
+        first = [task for task in workers if self.guard.is_unfinished(task.on)] or workers[:1]
+        names = {task.name for task in first}
+        yield from self.split(first, size)
+        yield from self.split([task for task in workers if task.name not in names], size)
 
     def split(self, workers: Sequence[Task], size: int | None = None) -> Iterator[list[Task]]:
         """Yield batches of at most `size` that the workloads allow. Pods move, so each is chosen late."""

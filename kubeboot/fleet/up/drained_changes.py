@@ -38,6 +38,8 @@ def apply(run: FleetRun, task: Task, turn: Turn | None, *, last: bool) -> None:
         if not run.results.is_good(task.name):
             return
         task = _with_handling(task, Handling.HAS_DRAINED)
+    if turn:
+        turn.stop_pods(reboots=False)
     run.run_task(task, "changing", last=last)
 
 

@@ -169,15 +169,19 @@ class Workloads:
         return status
 
     def _stateful_set(self, owner: Any, owned: list[Any]) -> dict[str, Any]:
+        """As updateStatefulSet. Below the partition, a new pod gets the current revision."""
         spec, present = owner["spec"], {each["metadata"]["name"]: each for each in owned}
-        names = [f"{owner['metadata']['name']}-{index}" for index in range(spec.get("replicas", 1))]
-        revision = f"{owner['metadata']['name']}-{_hash(spec['template'])}"
+        own, start = owner["metadata"]["name"], spec.get("ordinals", {}).get("start", 0)
+        names = [f"{own}-{start + index}" for index in range(spec.get("replicas", 1))]
+        revision = f"{own}-{_hash(spec['template'])}"
+        self.store.ensure("apps/v1", "ControllerRevision", _child(owner, revision), template=spec["template"])
+        current = owner.get("status", {}).get("currentRevision", revision)
+        partition = spec.get("updateStrategy", {}).get("rollingUpdate", {}).get("partition", 0)
         is_parallel = spec.get("podManagementPolicy") == "Parallel"
         outdated = {name for name, pod in present.items() if pods.labels_of(pod).get(_REVISION) != revision}
-        for name in names:
+        for index, name in enumerate(names):
             if name not in present:
-                labels = {"statefulset.kubernetes.io/pod-name": name, _REVISION: revision}
-                self._create(owner, name, labels, volumes=_volumes(owner, name))
+                self._create_member(owner, name, current if index < partition else revision)
             if not is_parallel and not (name in present and _ready([present[name]])):
                 break
         else:
@@ -185,9 +189,15 @@ class Workloads:
             self._end([present[name] for name in (surplus if is_parallel else surplus[:1])])
             if is_parallel or not surplus:
                 self._roll_members(spec, [present.get(name) for name in names], outdated)
-        current = owner.get("status", {}).get("currentRevision", revision) if outdated else revision
-        revisions = {"currentRevision": current, "updateRevision": revision}
+        is_complete = not outdated and _ready(owned) == len(owned) == len(names)
+        revisions = {"currentRevision": revision if is_complete else current, "updateRevision": revision}
         return _counts(owned) | revisions | {"updatedReplicas": len(owned) - len(outdated)}
+
+    def _create_member(self, owner: Any, name: str, revision: str) -> None:
+        stored = self.store.get("controllerrevisions", f"{owner['metadata']['namespace']}/{revision}")
+        owner = {**owner, "spec": {**owner["spec"], "template": stored["template"]}} if stored else owner
+        labels = {"statefulset.kubernetes.io/pod-name": name, _REVISION: revision}
+        self._create(owner, name, labels, volumes=_volumes(owner, name))
 
     def _roll_members(self, spec: Any, members: list[Any], outdated: set[str]) -> None:
         """Delete the last outdated pod, once all later ones are ready."""
