@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from kubeboot import errors, user_files
 from kubeboot.actions.machine.run_plan import dry_run, run_plan
 from kubeboot.actions.setup import existing_settings
+from kubeboot.actions.state import own_keys
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.credentials import renewal
 from kubeboot.components.credentials.renewal import MachineCertificate
@@ -41,6 +42,7 @@ def renew(names: tuple[str, ...], ca_keys: str | None, emit: Emit, *, dry: bool)
     if problem := clock.find_problem(host, facts, haproxy.read_api_servers(host)):
         raise errors.PreflightFailed(f"{problem}; nothing was changed", hint=clock.FIX)
     chosen = choose(renewal.read_certificates(host), names)
+    own_keys.require_valid(host, only_authorities=True)
     signers = read_signers(host, ca_keys)
     unsigned = [certificate for certificate in chosen if certificate.signer not in signers]
     if unsigned and (names or len(unsigned) == len(chosen)):

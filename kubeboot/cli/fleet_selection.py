@@ -134,6 +134,7 @@ def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) 
         confirm_reset=_removal_prompt(current_runtime(ctx), yes=params.get("yes", False)),
         confirm_ipv6=_ipv6_prompt(current_runtime(ctx), yes=params.get("yes", False)),
         confirm_start=_start_prompt(current_runtime(ctx), params.get("start_without") or ""),
+        keys_from=tuple(filter(None, map(str.strip, (params.get("keys_from") or "").split(",")))),
         skip=config_flags.skipped_phases((*params.get("skip_phases", ()), *loaded.run.skip_phases)),
         install_packages=params.get("install_packages", False),
         offer_packages=package_offer.create(ctx, dry_run=only_reads, machines=len(inventory.machines)),

@@ -8,7 +8,7 @@ PREFIX = "KUBEBOOT"
 _ONLY_TYPED = frozenset((
     "--help", "--version",
     # A forgotten variable must not waive a guard.
-    "--force", "--force-unmount", "--new-cluster", "--start-without",
+    "--force", "--force-unmount", "--keys-from", "--new-cluster", "--start-without",
     # It belongs with `up --control-plane`.
     "--worker",
     # The same flag means something else in other commands, which have the variable.

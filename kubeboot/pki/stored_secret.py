@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import base64
 import contextlib
-from collections.abc import Iterator
+import functools
+from collections.abc import Iterator, Mapping
 
 import nacl.exceptions
 import nacl.secret
@@ -18,6 +19,23 @@ from kubeboot import render
 _BLOCK, _GCM_NONCE = 16, 12
 _ENCODINGS = (b"k8s\0", b'{"', b"\xd9\xd9\xf7")
 """How an object begins in protobuf, JSON and CBOR. aescbc has no other sign that the key is right."""
+
+
+def is_configuration(data: bytes) -> bool:
+    """Return whether an API server can load this EncryptionConfiguration."""
+    try:
+        sections = [each["providers"] for each in render.load_untrusted(data)["resources"]]
+        providers = [item for section in sections for entry in section for item in entry.items()]
+        keys = [key for name, each in providers if name.encode() in _PROVIDERS for key in each["keys"]]
+        sizes = {len(base64.b64decode(key["secret"], validate=True)) for key in keys if key["name"]}
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return False
+    return bool(providers) and all(each is not None for _, each in providers) and sizes <= {16, 24, 32}
+
+
+def undecryptable(configuration: bytes, values: Mapping[str, bytes]) -> tuple[str, ...]:
+    """Return the etcd keys of the encrypted values for which the configuration has no key."""
+    return tuple(key for key, value in values.items() if not can_decrypt(configuration, value, key))
 
 
 def can_decrypt(configuration: bytes, value: bytes, etcd_key: str = "") -> bool:
@@ -43,7 +61,12 @@ def decrypt(configuration: bytes, value: bytes, etcd_key: str = "") -> bytes | N
     return None
 
 
-def _keys(configuration: bytes, provider: str) -> Iterator[tuple[str, str]]:
+@functools.lru_cache(maxsize=16)
+def _keys(configuration: bytes, provider: str) -> tuple[tuple[str, str], ...]:
+    return tuple(_parse_keys(configuration, provider))
+
+
+def _parse_keys(configuration: bytes, provider: str) -> Iterator[tuple[str, str]]:
     """Yield the name and the secret of each key of a provider. A damaged configuration has none."""
     with contextlib.suppress(ValueError, LookupError, TypeError, AttributeError):
         for section in render.load_untrusted(configuration)["resources"]:

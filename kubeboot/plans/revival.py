@@ -18,7 +18,7 @@ from kubeboot.components.control_plane.control_plane_pods import (
     ApiServerReady,
 )
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
-from kubeboot.components.credentials import shared_certs
+from kubeboot.components.credentials import key_replacement, shared_certs
 from kubeboot.components.credentials.certificates import EnsureCertificate
 from kubeboot.components.etcd import data, joining_member, member_wait, stacked_etcd
 from kubeboot.components.kubelet import checkpoints, kubeconfig
@@ -74,6 +74,8 @@ class Damage:
     """The checksum of the staged executable that was installed, by its path, if the plan has another."""
     keys: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
     """Copies of the shared files that it has lost, by name."""
+    replaced: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
+    """The valid content of the shared files that are damaged or outdated, by path."""
     has_known_data: bool = False
     """Whether its etcd data has been compared with that of the other members."""
     rejoins: bool = False
@@ -129,6 +131,7 @@ def plan(
     is_stopped = damage.is_stopped and starts
     prefixes = (*_ALWAYS, *(_FOR_A_START if is_stopped else ()), *(_FOR_A_JOIN if damage.rejoins else ()))
     needed = damage.steps | ({stacked_etcd.MANIFEST} if damage.rejoins else set())
+    needed |= key_replacement.dependants(whole, damage.replaced)
     unwanted = {*(() if waits else _WAITS), *(() if starts else (KUBELET,))}
     unwanted |= {f"images/{name}" for name in damage.images}
 
@@ -140,7 +143,13 @@ def plan(
     whole = _as_it_ran(whole, node, damage)
     kept = whole.only(lambda step: is_needed(step) and step.id not in unwanted)
     steps = _with_indirect_requirements(kept.steps, whole)
-    return dataclasses.replace(kept, steps=tuple(_adapted(steps, damage, rolls_back=rolls_back)))
+    kept = dataclasses.replace(kept, steps=tuple(_adapted(steps, damage, rolls_back=rolls_back)))
+    return key_replacement.put_first(kept, whole, node.name, damage.replaced)
+
+
+def only_keys(repair: Plan) -> Plan:
+    """Return the part of a repair that installs keys, certificates and kubeconfigs."""
+    return repair.only(lambda step: step.id.startswith(("pki/", "kubeconfig/")))
 
 
 def _as_it_ran(whole: Plan, node: NodeSettings, damage: Damage) -> Plan:
@@ -150,7 +159,9 @@ def _as_it_ran(whole: Plan, node: NodeSettings, damage: Damage) -> Plan:
         dataclasses.replace(each, replaces=True) for each in shared_certs.steps(node.name, damage.keys)
     ]
     if config := damage.keys.get(sealed.ENCRYPTION_CONFIG):
-        copies.append(shared_certs.install_encryption_step(node.name, config))
+        copies.append(
+            dataclasses.replace(shared_certs.install_encryption_step(node.name, config), replaces=True)
+        )
     for step in copies:
         if founding := steps.get(step_key(step)):
             steps[step_key(step)] = dataclasses.replace(step, requires=founding.requires)

@@ -146,10 +146,11 @@ def classify(host: HostView, cluster: KnownCluster) -> Affiliation:
     has_authority = pem.share_certificate(
         own.authority, cluster.etcd_authority if own.role == "etcd" else cluster.authority
     )
+    is_server = own.role in ("control_plane", "etcd")  # Its CA may be damaged or outdated, as may the lead's.
+    if own.id and own.id == cluster.id and (is_server or has_authority is not False):
+        return Affiliation.MEMBER
     if has_authority is False:
         return Affiliation.FOREIGN
-    if own.id and own.id == cluster.id:
-        return Affiliation.MEMBER
     reached = find_reached(host, own)
     if reached is not None and reached.servers:
         is_same = reached.id in (None, cluster.id, cluster.published_id) and reached.servers & cluster.servers

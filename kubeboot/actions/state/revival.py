@@ -57,7 +57,8 @@ def find_damage(verdict: Verdict, setup: Setup, keys: Mapping[str, bytes], data_
     """Return what the machine lacks. `keys`: the shared files that it gets. See `damage.read`."""
     found = damage.read(setup.whole, setup.host, setup.own, data_version, has_moved=setup.has_moved)
     is_known, rejoins = setup.is_compared, setup.own in verdict.emptied
-    return dataclasses.replace(found, keys=keys, has_known_data=is_known, rejoins=rejoins)
+    replaced = verdict.keys.replacements(setup.own, keys)
+    return dataclasses.replace(found, keys=keys, replaced=replaced, has_known_data=is_known, rejoins=rejoins)
 
 
 def plan(verdict: Verdict, setup: Setup, found: Damage, *, waits: bool) -> Plan:

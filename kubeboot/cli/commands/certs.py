@@ -46,6 +46,7 @@ def certs() -> None:
 def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Upload the certificates, and print only the key on stdout."""
     from kubeboot.actions.machine import cluster_access, named_cluster
+    from kubeboot.actions.state import own_keys
     from kubeboot.engine.values import Secret
     from kubeboot.host.local import LocalView
     from kubeboot.kube.bootstrap import rbac, uploaded_certs
@@ -59,6 +60,7 @@ def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         runtime.console.prepare_for_secret()
     api = cluster_access.connect_with_kubeconfig(params["kubeconfig"])
     named_cluster.require_own_api(LocalView(), api, params["kubeconfig"])
+    own_keys.require_valid(LocalView())
     names = cluster_access.upload_shared_files(api, LocalView(), key.reveal(), dry_run=params["dry_run"])
     if params["dry_run"]:
         secret = f"the Secret {rbac.KUBE_SYSTEM}/{uploaded_certs.NAME}"

@@ -33,6 +33,11 @@ _shared_options = options.combine(
     options.install_packages_option,
     options.ignore_preflight_errors_option,
     _new_cluster_option,
+    click.option(
+        "--keys-from",
+        metavar="MACHINE",
+        help="take this machine's shared keys where nothing shows which copy is the cluster's",
+    ),
 )
 
 

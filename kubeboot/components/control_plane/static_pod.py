@@ -315,13 +315,13 @@ class PodReader:
 
     manifest: str
 
-    def prepare_restart(self, target: Target) -> None:
+    def prepare_restart(self, target: Target, mark: str = "mended") -> None:
         """Increase the manifest's count of repairs; without a manifest no process has read the file."""
         manifest_text = (target.host.read(self.manifest) or b"").decode(errors="replace")
         if manifest_text:
             count = _repair_count(manifest_text) + 1
             target.host.write(
-                self.manifest, _INPUTS.sub(rf'\1"mended+{count}"', manifest_text).encode(), _MODE
+                self.manifest, _INPUTS.sub(rf'\1"{mark}+{count}"', manifest_text).encode(), _MODE
             )
 
     def undo_prepare_restart(self, view: View) -> Sequence[Undo]:

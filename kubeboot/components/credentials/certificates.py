@@ -310,8 +310,8 @@ def check_permissions(view: View, path: str) -> Check:
 
 
 def blocked_until_restored(message: str) -> Blocked:
-    """Return the result for a file that the cluster depends on and that only a backup can restore."""
-    hint = "restore the file from a backup; to create a new cluster instead, run `kubeboot reset` first"
+    """Return the result for a file that the cluster depends on and that this machine cannot restore."""
+    hint = "`kubeboot up` installs another machine's valid copy; without one, restore the file from a backup"
     return Blocked(message, hint=hint, reason="KB_PKI")
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import base64
+import functools
 import secrets
 from collections.abc import Mapping, Sequence
 
 from kubeboot import errors, render
 from kubeboot.components.credentials import certificates
 from kubeboot.components.credentials.certificates import PairFiles, can_read
+from kubeboot.components.etcd import local_member
 from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -18,7 +20,7 @@ from kubeboot.engine.values import Key, Secret, Values
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, pem, profiles, sealed
 from kubeboot.steps import files
-from kubeboot.steps.restarts import has_api_server
+from kubeboot.steps.restarts import API_SERVER, has_api_server
 
 SA = ("sa.pub", "sa.key")
 
@@ -30,7 +32,7 @@ class EnsureSharedPair(Step):
     pair: Secret[build.KeyPair]
     what: str
     replaces: bool = False
-    """The machine has lost one half, and the other may be from another stage of a rotation."""
+    """A comparison of all machines has found this pair valid, and an earlier step keeps the other one."""
 
     def check(self, view: View, values: Values) -> Check:
         shared = self.pair.reveal()
@@ -41,11 +43,7 @@ class EnsureSharedPair(Step):
             for data, expected_data in zip(present, expected, strict=True)
         )
         if differs and not self.replaces:
-            return Blocked(
-                f"this machine's {self.what} differs from the cluster's",
-                hint="to move this machine into the cluster, run `kubeboot reset` on it first",
-                reason="KB_OTHER_CLUSTER",
-            )
+            return _differs(view, self.what, (self.files.certificate, self.files.key))
         if differs or None in present:
             return Drift(f"install {self.files.certificate} and its key")
         return self.files.check_modes(view)
@@ -69,6 +67,17 @@ class EnsureSharedPair(Step):
     def read(self, view: View, key: Key[Secret[build.KeyPair]]) -> Secret[build.KeyPair] | None:
         exists = view.host.read(self.files.certificate) and view.host.read(self.files.key)
         return self.pair if exists else None
+
+
+def _differs(view: View, what: str, paths: Sequence[str]) -> Blocked:
+    """Only `up` can judge the keys of a server. Other machines may have the last copy of someone's key."""
+    hint = "run `kubeboot up` without --limit, which compares the keys of all machines with the cluster"
+    if not any(map(view.host.stat, (API_SERVER, local_member.manifest_path(local_member.ETCD)))):
+        moves = (f"`sudo mv {path} {path}.replaced`" for path in paths if view.host.stat(path))
+        hint = (
+            f"on {view.host.name}, keep the files with {' and '.join(moves)}; then run the same command again"
+        )
+    return Blocked(f"this machine's {what} differs from the cluster's", hint=hint, reason="KB_KEYS_DIFFER")
 
 
 def steps(node: str, given: Mapping[str, bytes]) -> tuple[EnsureSharedPair, ...]:
@@ -112,6 +121,7 @@ def mismatched_pairs(given: Mapping[str, bytes]) -> tuple[str, ...]:
     return mismatches if _has_public_key(*(given[name] for name in SA)) else (*mismatches, SA[0])
 
 
+@functools.lru_cache(maxsize=64)
 def is_pair(public: bytes, key: bytes) -> bool:
     """Return whether a certificate or a public key belongs to a private key."""
     return _matches(public, key) or _has_public_key(public, key)
@@ -152,17 +162,17 @@ class EnsureEncryption(Step):
     """
 
     given: Secret[bytes] | None = None
+    replaces: bool = False
+    """An earlier step installs `given` in place of another file."""
 
     def check(self, view: View, values: Values) -> Check:
         current = view.host.read(ENCRYPTION_CONFIG)
         if not current:
             return self._check_missing(view)
-        if self.given is not None and current != self.given.reveal():
-            return Blocked(
-                "this machine's encryption key differs from the cluster's",
-                hint="to move this machine into the cluster, run `kubeboot reset` on it first",
-                reason="KB_OTHER_CLUSTER",
-            )
+        if self.given is not None and current.strip() != self.given.reveal().strip():
+            if self.replaces:
+                return Drift(f"install {ENCRYPTION_CONFIG}", "change")
+            return _differs(view, "encryption key", (ENCRYPTION_CONFIG,))
         problem = certificates.permission_problem(view, ENCRYPTION_CONFIG, certificates.KEY_MODE)
         return Drift(problem, "change") if problem else Ok()
 
@@ -214,7 +224,7 @@ def encryption_steps(
     return (install_encryption_step(node.name, _encryption_config(given)),)
 
 
-def install_encryption_step(node: str, config: bytes) -> Step:
+def install_encryption_step(node: str, config: bytes) -> EnsureEncryption:
     """Return the step that installs the EncryptionConfiguration of the other control planes."""
     title = "Install the encryption key for Secrets"
     return EnsureEncryption(id=ID, title=title, on=node, given=Secret(config))

@@ -285,7 +285,7 @@ class RestoreWithChain(certificates.EnsureCertificate):
 
     def apply(self, target: Target, values: Values) -> None:
         super().apply(target, values)
-        pairs, current = _stored_pairs(target.host), values.need(certificates.CA).reveal()
+        pairs, current = stored_pairs(target.host), values.need(certificates.CA).reveal()
         leaf = target.host.read(self.files.certificate) or b""
         if current.key == pairs.new.key:
             signer, other = pairs.new, pairs.old
@@ -324,7 +324,8 @@ def pair_files(pairs: Pairs) -> dict[str, bytes]:
     return {f"{DIRECTORY}/{name}": data for name, data in halves.items() if data}
 
 
-def _stored_pairs(host: HostView) -> Pairs:
+def stored_pairs(host: HostView) -> Pairs:
+    """Return the machine's copies of both pairs, with empty halves for the files that it lacks."""
     old, new = (
         build.KeyPair(*(host.read(f"{DIRECTORY}/{which}.{half}") or b"" for half in ("crt", "key")))
         for which in ("old", "new")
@@ -334,9 +335,14 @@ def _stored_pairs(host: HostView) -> Pairs:
 
 def read_pairs(host: HostView, record: Rotation) -> Pairs | None:
     """Return this rotation's pairs from a control plane, or None if it has different pairs or none."""
-    pairs = _stored_pairs(host)
+    pairs = stored_pairs(host)
     known = (fingerprint(pairs.old), fingerprint(pairs.new)) == (record.old, record.new)
-    return pairs if known and pairs.old.key and pairs.new.key else None
+    return pairs if known and all(map(_is_intact, (pairs.old, pairs.new))) else None
+
+
+def _is_intact(pair: build.KeyPair) -> bool:
+    """The record has only the fingerprint of the certificate, if there is one."""
+    return shared_certs.is_pair(pair.certificate, pair.key) if pair.certificate else bool(pair.key)
 
 
 class KeepPairs(Step):

@@ -138,6 +138,11 @@ def _is_manifest(path: str) -> bool:
     return path.startswith(f"{MANIFEST_DIR}/")
 
 
+def copy_path(path: str, data: bytes) -> str:
+    """Return where the copy of a file with this content is kept."""
+    return _copy_name(path, hashlib.sha256(data).hexdigest())
+
+
 def _copy_name(subject: str, sha256: str) -> str:
     name = subject.strip("/").replace("/", "_").replace(" ", "_")
     return f"{COPIES_DIR}/{name[-200:]}.{sha256[:8]}"

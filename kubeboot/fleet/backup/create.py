@@ -10,6 +10,7 @@ from kubeboot import errors, retries, unknown
 from kubeboot.actions.etcd.snapshot import require_writable
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.setup import existing_settings
+from kubeboot.actions.state import own_keys
 from kubeboot.components.backup import archive, saved_files
 from kubeboot.components.cluster import cluster_description, foreign_cluster
 from kubeboot.config.node import NodeSettings
@@ -138,6 +139,7 @@ def _source_on(machine: ConnectedMachine) -> _Source:
             hint="run this on a control plane, or specify the cluster's machines with --config FILE",
             reason="KB_NO_CONTROL_PLANE",
         )
+    own_keys.require_valid(machine.view(), machine.name)
     state = machine_state.read_control_plane(machine)
     node = NodeSettings(
         machine.name, state.address, "control_plane", kubelet_arguments=_kubelet_flags(machine)

@@ -11,6 +11,7 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.state import holding
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
+from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import local_member, moved_members
 from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.fleet.access.connect import ConnectResult, map_parallel
@@ -28,7 +29,7 @@ class ControlPlaneState:
     shared_files: Mapping[str, bytes] = dataclasses.field(repr=False)
     """Certificates and keys that control planes share, by name."""
     has_api_server: bool
-    """Whether the machine runs an API server and has all shared files."""
+    """Whether the machine runs an API server and has all shared files, with a CA that can sign."""
     port: int = 6443
     """The port of the machine's API server."""
     foreign: ForeignCluster | None = None
@@ -65,6 +66,7 @@ def _read_control_plane(reached: ConnectedMachine, view: HostView) -> ControlPla
     batch_reads.read_together((read_shared, functools.partial(foreign_cluster.find, view)))
     shared, foreign = {name: data for name, data in read_shared().items() if data}, foreign_cluster.find(view)
     serves = manifest is not None and cluster_access.has_all_shared_files(shared, external)
+    serves = serves and shared_certs.is_pair(shared["ca.crt"], shared["ca.key"])
     flags = local_member.manifest_flags(manifest) if manifest else {}
     return ControlPlaneState(
         reached,

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from kubeboot import errors, unknown
 from kubeboot.actions.machine import affiliation, stored_version
 from kubeboot.actions.setup import readable_passwords
-from kubeboot.actions.state import advice
+from kubeboot.actions.state import advice, key_advice
 from kubeboot.actions.state.verdict import State
 from kubeboot.components.cluster import identity
 from kubeboot.config.spec import ClusterSpec
@@ -24,11 +24,11 @@ from kubeboot.fleet.discovery import (
 )
 from kubeboot.fleet.discovery.discover import Discovery
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.fleet.runs import run_settings
+from kubeboot.fleet.runs import key_guard, run_settings
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.hooks import Hooks
-from kubeboot.fleet.runs.purpose import UP, Purpose
+from kubeboot.fleet.runs.purpose import ROTATION, UP, Purpose
 from kubeboot.fleet.runs.request import Request, without_user_managed_etcd
 from kubeboot.fleet.runs.run import FleetRun, Revival
 from kubeboot.fleet.runs.tasks import TaskFactory
@@ -59,7 +59,11 @@ class Examined:
     @property
     def needs_mending(self) -> bool:
         """Whether an update, or the advice of the refusal, may fail on machines that can be repaired."""
-        return self.refusal is not None or self.found.verdict.lacks_identity
+        return (
+            self.refusal is not None
+            or self.found.verdict.lacks_identity
+            or bool(self.found.verdict.keys.wrong)
+        )
 
 
 def examine(
@@ -86,6 +90,8 @@ def examine(
     if known.authority:
         discover.require_one_cluster((each for each in reached.machines if each is not found.lead), known)
     found = _with_verified_roles(found, options, connector, runner.emit)
+    keys = key_advice.choose(found.verdict.keys, options.keys_from)
+    found = dataclasses.replace(found, verdict=dataclasses.replace(found.verdict, keys=keys))
     refusal = _find_refusal(found, purpose)
     if not refusal:
         if found.cluster and not (purpose.changes_version or purpose.read_foreign):
@@ -203,6 +209,10 @@ def _task_factory(
 def _find_refusal(found: Discovery, purpose: Purpose) -> errors.KubebootError | None:
     """Return the refusal that may follow a repair of single machines. Raise one that allows no change."""
     verdict, cluster = found.verdict, found.cluster
+    if not purpose.read_foreign:
+        key_guard.require_usable(
+            verdict, cluster, repairs=purpose.changes_settings, rotates=purpose is ROTATION
+        )
     if verdict.keys.missing and (cluster is None or purpose.changes_settings):
         raise advice.missing_keys(verdict.keys.missing, advice.may_have_keys(verdict))
     if cluster is not None:

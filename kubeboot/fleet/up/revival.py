@@ -14,7 +14,7 @@ from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import moved_machine
 from kubeboot.actions.state import advice, empty_etcd, former_versions
 from kubeboot.actions.state import revival as driver
-from kubeboot.actions.state.holding import ETCD, Holding, Past
+from kubeboot.actions.state.holding import ETCD, Holding, Past, Program
 from kubeboot.actions.state.verdict import State, Verdict
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import client_certificate, local_member
@@ -38,8 +38,11 @@ from kubeboot.fleet.runs.tasks import NO_FILES, Task, TaskFactory
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import LazyApi
 from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, build, sealed
+from kubeboot.plans import revival as plans
 
+_ETCD_CA = f"{PKI_DIR}/etcd/ca.crt"
 _STAGE = "starting the cluster"
 _STORED = {configmaps.KUBEBOOT: "cluster/kubeboot-config", configmaps.KUBELET: "cluster/kubelet-config"}
 
@@ -52,7 +55,9 @@ def plan_tasks(run: FleetRun, revival: Revival) -> dict[str, Task]:
         chosen = (advice.survivor(verdict),)
     elif revival.serving and revival.refusal:
         chosen += tuple(each for each in verdict.emptied if each.past is Past.SERVED)
-    elif not revival.serving:
+    elif revival.serving:
+        chosen += tuple(each for each in verdict.emptied if each.name in verdict.keys.wrong)
+    else:
         _require_quorum(verdict, machines.keys())
     etcd_files = _issue_etcd_files(run)
 
@@ -82,13 +87,16 @@ def _plan(
     verdict, rejoins = run.verdict, own in run.verdict.emptied
     keys = verdict.keys.copies.get(own.name, {})
     held = {**own.keys, **keys}
-    has_client = held.keys() >= {*sealed.EXTERNAL_ETCD_FILES}
+    has_client = all(map(held.get, sealed.EXTERNAL_ETCD_FILES))
     certificate = held.get(client_certificate.FILE, b"")
     if own.external and (not has_client or client_certificate.has_expired(certificate, build.utc_now())):
         keys = {**keys, **etcd_files}
     task, node = _whole(_own_factory(run, revival, machine, own), machine, keys)
     setup = driver.Setup(own, machine.view(), task.plan, node, bool(task.former_addresses))
     found = driver.find_damage(verdict, setup, keys, _read_data_version(run) if rejoins else "")
+    if found.replaced and revival.serving and not revival.refusal and _may_need_new_member(own, found):
+        found = dataclasses.replace(found, rejoins=False)
+        return _with_plan(task, plans.only_keys(driver.plan(verdict, setup, found, waits=False)))
     is_paused = found.is_paused or machine.host.stat(api_server_pause.KUBELET_PAUSED)
     must_start = verdict.state is not State.NO_QUORUM and own.is_down and not is_paused
     if (revival.serving or revival.refusal) and not (found.steps or keys or rejoins or must_start):
@@ -96,6 +104,12 @@ def _plan(
     plan = driver.plan(verdict, setup, found, waits=revival.serving is not None or own.name == run.lead.name)
     access = _connect_members(run, revival, node.name) if rejoins else task.access
     return dataclasses.replace(_with_plan(task, plan), access=access)
+
+
+def _may_need_new_member(own: Holding, found: plans.Damage) -> bool:
+    """Only the update replaces a member. That its data is outdated may show only once it has the right CA."""
+    is_stopped = own.programs.get(ETCD, Program.RUNNING) is not Program.RUNNING
+    return found.rejoins or is_stopped or (ETCD in own.programs and _ETCD_CA in found.replaced)
 
 
 def _with_plan(task: Task, plan: Plan) -> Task:
