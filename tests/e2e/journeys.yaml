@@ -21,7 +21,7 @@ continue_from_releases: {minutes: 25, core: true, paths: [kubeboot/migrations/, 
 dedicate_machines: {minutes: 13, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/runs/etcd.py]}
 download_artifacts: {minutes: 7, core: true, paths: [kubeboot/artifacts/, kubeboot/host/downloads.py, kubeboot/fleet/runs/machine_downloads.py, kubeboot/fleet/runs/delivery.py, kubeboot/fleet/runs/transfers.py, kubeboot/cli/output/transfers.py]}
 encrypt_traffic: {minutes: 9, core: true, paths: [kubeboot/actions/doctor/tunnel.py, kubeboot/components/network/handover.py, kubeboot/components/network/wireguard.py, kubeboot/fleet/network_switch/, templates/flannel/]}
-follow_advice: {minutes: 8, paths: [kubeboot/actions/doctor/, kubeboot/fleet/doctor.py]}
+follow_advice: {minutes: 15, paths: [kubeboot/actions/doctor/, kubeboot/actions/state/, kubeboot/fleet/doctor.py]}
 follow_manual: {minutes: 35, paths: [docs/quick-start.md, docs/add-machines.md, docs/publish.md, docs/repair.md, docs/remove.md]}
 init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package, kubeboot/plans/new_machine.py, kubeboot/components/control_plane/serving_certificate.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
 keep_applications: {minutes: 25, paths: [kubeboot/actions/workloads/, kubeboot/components/workloads/, kubeboot/components/node/volumes.py, kubeboot/fleet/runs/disruptions.py, kubeboot/preflight/replacements.py]}

@@ -11,6 +11,7 @@ from tests.fakes.datacentre.clusters import NEW, STACKED, Cluster, created
 from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.fakes.datacentre.etcd import DATABASE, LOG, Etcd
 from tests.fakes.entries import File
+from tests.faults.damage import make_cold
 from tests.faults.test_two_clusters import DEDICATED, run
 from tests.variants import long
 
@@ -24,7 +25,9 @@ def harm(cluster: Cluster, name: str, path: str, content: bytes | None, *, reboo
     if reboots:
         machine.power_off()
     if content is None:
-        del machine.files[f"{directory}/{path}"]
+        machine.files = {
+            at: file for at, file in machine.files.items() if not at.startswith(f"{directory}/{path}")
+        }
     else:
         machine.files[f"{directory}/{path}"] = File(content)
     if reboots:
@@ -58,7 +61,7 @@ def follow(cluster: Cluster, rounds: int = 3) -> None:
         (STACKED, "cp-1", DATABASE, None, True),
         (STACKED, "cp-2", LOG, b"garbage", True),
         (STACKED, "cp-1", DATABASE, b"garbage", False),
-        long(STACKED, "cp-1", LOG, None, True),
+        long(STACKED, "cp-1", "member/wal", None, True),
         long(STACKED, "cp-3", LOG, b"", False),
         long(V1_4, "cp-1", DATABASE, b"garbage", True),
         long(DEDICATED, "e-1", DATABASE, None, True),
@@ -128,4 +131,15 @@ def test_a_rolled_back_machine_catches_up(machines: str, name: str, upgrades: bo
     disks.roll_back(cluster.centre, saved)
     follow(cluster)
     assert [cluster.versions(each) for each in ("etcd", "kube-apiserver", "kubelet")] == versions
+    require_whole(cluster)
+
+
+@pytest.mark.long
+def test_a_rolled_back_member_that_up_starts_is_replaced_by_the_next_run() -> None:
+    cluster = created(STACKED)
+    saved = disks.save(cluster["cp-3"])
+    cluster.store.ensure("v1", "ConfigMap", {"name": "orders", "namespace": "default"})
+    disks.roll_back(cluster.centre, saved)
+    make_cold(cluster["cp-3"])
+    follow(cluster)
     require_whole(cluster)

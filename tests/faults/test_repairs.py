@@ -12,7 +12,7 @@ from tests.fakes.datacentre.clusters import NEW, SMALL, Cluster, Report, at, by_
 from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.datacentre.machine import Machine
 from tests.faults import damage
-from tests.faults.damage import COLD, DATA, OFF, STACKED, History, make_cold
+from tests.faults.damage import COLD, DATA, STACKED, History, make_cold
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -100,12 +100,12 @@ def test_a_member_that_has_failed_to_start_empty_gets_its_data() -> None:
     assert has_orders(cluster) and len(cluster.centre.running(Etcd)) == 3
 
 
-def test_data_without_a_log_is_never_replaced() -> None:
+def test_data_without_a_log_is_never_deleted() -> None:
     cluster = with_orders(STACKED)
     unseal(cluster["cp-2"])
     cold(cluster, "cp-2")["cp-2"].remove_tree(f"{DATA}/wal")
-    report = cluster.run("up")
-    assert report.code and "has no write-ahead log" in report.out and cluster["cp-2"].stat(f"{DATA}/snap/db")
+    cluster.run("up").require_success()
+    assert has_orders(cluster, "cp-2") and cluster["cp-2"].stat("/var/lib/etcd/set-aside/snap/db")
 
 
 def test_an_old_copy_of_the_data_does_not_start_beside_its_leader() -> None:
@@ -160,7 +160,7 @@ def test_a_member_that_has_started_empty_is_not_taken_for_a_repaired_one(history
 
 
 @pytest.mark.parametrize("kind", ["recovery", "restore"])
-def test_dropped_members_stay_stopped_until_they_are_reset(kind: str) -> None:
+def test_dropped_members_stay_stopped_until_their_data_is_set_aside(kind: str) -> None:
     cluster = damage.lived(STACKED, History(kind, "cp-2", COLD)).fork()
     cluster["cp-2"].remove(API_SERVER)
     report = cluster.run("up")
@@ -169,14 +169,11 @@ def test_dropped_members_stay_stopped_until_they_are_reset(kind: str) -> None:
     hints = [each["hint"] for each in cluster.run("doctor").last["findings"] if each["host"] == "cp-1"]
     assert hints and not any("systemctl" in hint for hint in hints)
     assert [each.machine.name for each in cluster.centre.running(Etcd)] == ["cp-2"]
-
-
-def test_dropped_members_that_run_again_are_not_taken_for_the_cluster() -> None:
-    cluster = damage.lived(STACKED, History("restore", "cp-2", OFF)).fork()
-    cluster["cp-1"].power_on()
-    cluster["cp-3"].power_on()
-    cluster.centre.wait()
-    assert cluster.run("up").failures.items() >= {("cp-1", "KB_ETCD_REMOVED"), ("cp-3", "KB_ETCD_REMOVED")}
+    assert advises_no_reset(report)
+    for line, name in set(re.findall(r"`sudo kubeboot ([^`]+)` on (cp-\d)", report.out)):
+        cluster.run_on(name, line).require_success()
+    cluster.run("up").require_success()
+    assert [each.store for each in cluster.centre.running(Etcd)] == [cluster.centre.cluster_of("cp-2")] * 3
 
 
 def test_a_stopped_majority_starts_only_after_a_confirmation_of_the_risk() -> None:

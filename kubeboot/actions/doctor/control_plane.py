@@ -117,7 +117,7 @@ def _alarm(alarm: Alarm, members: Sequence[Member], etcdctl_function: str) -> Fi
     if name and len(members) > 2:
         hint = (
             f"on another etcd machine, as root: {etcdctl_function}; e member remove {int(id):x} && "
-            f"e alarm disarm; then `sudo kubeboot reset --force` on {name}, and join it again"
+            f"e alarm disarm; then run `sudo kubeboot etcd set-aside` on {name}, and join it again"
         )
         return Finding(f"EtcdAlarm-{kind}", f"{text}: the data of {name} differs from other members", hint)
     hint = "restore the last good snapshot: sudo kubeboot etcd snapshot restore FILE"

@@ -150,7 +150,10 @@ class Holding(Listed):
 def read(host: HostView, facts: Facts, listed: Listed, peer: Holding | None = None) -> Holding:
     """Read a machine. The settings of a `peer` with the same role say where to look if it has none."""
     found = batch_reads.fetch_and_read(host, lambda: _read_files(host, facts, listed, peer))
-    stored = None if found.external or found.missing else stored_members.read(host, found.data_dir)
+    # A member that has started empty has deleted the marker of its former data, and may serve a cluster.
+    runs_unmarked = found.missing and found.missing.has_other_data and found.may_run(ETCD)
+    is_read = not found.external and (not found.missing or runs_unmarked)
+    stored = stored_members.read(host, found.data_dir) if is_read else None
     damage = Damage(found.missing.message) if found.missing and found.missing.lacks_log else None
     if stored and stored.damage:
         damage = Damage(stored.damage, stored.id)

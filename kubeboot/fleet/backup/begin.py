@@ -153,7 +153,8 @@ def _connect_etcd(backup: Backup, first: ConnectedMachine, etcd: EtcdMachines | 
         raise errors.Unreachable(
             f"{etcd.first.name} is a member of an etcd cluster that does not respond; nothing was changed",
             hint="to keep its data, run `sudo kubeboot etcd recover` there; to restore the backup's "
-            "data instead, run `sudo kubeboot reset --force` there and then this command again",
+            "data instead, copy etcd's data directory elsewhere, run `sudo kubeboot reset --force` there, "
+            "and then this command again",
             reason="KB_ETCD_SILENT",
         )
     return etcd.access.etcd.read_values

@@ -92,8 +92,9 @@ def _require_keys(
         return
     raise errors.ConfigInvalid(
         f"the external etcd is newer than the backup, which {problem}; nothing was changed",
-        hint="use a newer backup. To discard the newer data instead, run `sudo kubeboot reset --force` on "
-        "each etcd machine, or restore your own etcd from the output of `kubeboot backup extract`",
+        hint="use a newer backup. To discard the newer data instead, keep a copy with `sudo kubeboot etcd "
+        "snapshot save /root/newer.db` and run `sudo kubeboot reset --force` on each etcd machine, or "
+        "restore your own etcd from the output of `kubeboot backup extract`",
         reason="KB_BACKUP",
     )
 

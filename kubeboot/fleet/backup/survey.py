@@ -117,8 +117,9 @@ def relate_to_first(first: MachineState, machine: ConnectedMachine, state: Machi
         raise errors.Occupied(
             f"{machine.name} is {state.member or 'partly set up'}, but a restore needs empty control planes; "
             "nothing was changed",
-            hint="to keep its data, use `kubeboot etcd recover` instead; to discard it, run "
-            "`sudo kubeboot reset --force` there, or leave it out of the inventory and switch it off",
+            hint="to keep its data, use `kubeboot etcd recover` instead; otherwise, leave it out of the "
+            "inventory and switch it off, or copy etcd's data directory and /etc/kubernetes/pki elsewhere "
+            "and run `sudo kubeboot reset --force` there",
             reason="KB_MEMBER",
         )
     return state
@@ -146,7 +147,8 @@ def require_etcd_member(machine: ConnectedMachine, name: str, members: Iterable[
     if own.find_member(members) is None:
         raise errors.Occupied(
             f"{machine.name} is set up as an etcd machine, but is not a member of etcd; nothing was changed",
-            hint="run `sudo kubeboot reset` there to let it join again, or leave it out of the inventory",
+            hint="leave it out of the inventory; after the restore, list it again, and `kubeboot up` says "
+            "how it joins without losing its data",
             reason="KB_ETCD_REMOVED",
         )
 

@@ -202,8 +202,12 @@ class FleetRun:
 
     def join_task(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
         """Return a machine's task in an existing cluster."""
+        is_behind = self.purpose.changes_settings and server_repairs.may_catch_up(
+            machine.name, self.verdict, cluster.facts.spec.kubernetes_version
+        )
         if machine.role == "etcd" and self.etcd is not None:
-            task = self.factory.set_up_etcd(machine, self.etcd)
+            factory = dataclasses.replace(self.factory, upgrading=True) if is_behind else self.factory
+            task = factory.set_up_etcd(machine, self.etcd)
         else:
             task = self._with_checkpoint_rule(self.factory.join(machine, cluster))
             self.facts[machine.name] = machine.facts

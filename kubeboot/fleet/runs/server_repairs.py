@@ -4,16 +4,37 @@ from __future__ import annotations
 
 import dataclasses
 
+from kubeboot import errors
+from kubeboot.actions.state import advice
 from kubeboot.actions.state.holding import ETCD, Program
 from kubeboot.actions.state.verdict import Verdict
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd.learner import AddLearner
 from kubeboot.components.kubelet import version_change
+from kubeboot.config import versions
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.plans.pause import with_order
 from kubeboot.plans.upgrade import KUBELET
 from kubeboot.steps.artifacts import EnsureBinary
+
+
+def may_catch_up(name: str, verdict: Verdict, version: str) -> bool:
+    """Return whether a server has an earlier version than its cluster, as after a rolled-back disk.
+
+    Raise if it works, because only an upgrade replaces it without an outage.
+    """
+    settings = next((each.settings for each in verdict.evidence.read if each.name == name), None)
+    own, wanted = versions.parse(settings.kubernetes_version) if settings else None, versions.parse(version)
+    if not (own and wanted and own < wanted):
+        return False
+    if name not in verdict.down:
+        raise errors.Occupied(
+            f"{name} is set up for {own}, but the cluster runs {wanted}",
+            hint=f"run `kubeboot upgrade apply {wanted}`, and then {advice.AGAIN}",
+            reason="KB_KUBELET_VERSION",
+        )
+    return True
 
 
 def adapt(task: Task, verdict: Verdict) -> Task:

@@ -293,7 +293,7 @@ THREE = tuple({"ID": str(number), "name": f"cp-{number - 9}"} for number in (10,
 def test_a_corrupt_member_is_removed_before_the_alarm_is_disarmed() -> None:
     (one,) = _findings({}, ({"memberID": "12", "alarm": "CORRUPT"},), THREE)
     assert one.message == "etcd has raised the alarm CORRUPT: the data of cp-3 differs from other members"
-    assert "e member remove c && e alarm disarm; then `sudo kubeboot reset --force` on cp-3" in one.hint
+    assert "e member remove c && e alarm disarm; then run `sudo kubeboot etcd set-aside` on cp-3" in one.hint
     assert "compact" not in one.hint
     for raised, members in (
         ({"alarm": "CORRUPT"}, THREE),

@@ -5,14 +5,17 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import random
+import re
 
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions.state import lineage, verdict
+from kubeboot.actions.state import advice, lineage, verdict
 from kubeboot.actions.state.history import Repair
-from kubeboot.actions.state.holding import Holding, Past
+from kubeboot.actions.state.holding import ETCD, Holding, Past, Program
 from kubeboot.actions.state.verdict import Evidence, State, Unread
+from kubeboot.components.etcd import member_damage
+from kubeboot.components.etcd.member_damage import Damage
 from kubeboot.components.etcd.stored_members import StoredMembers
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.etcd.etcd_snapshot import Membership
@@ -144,3 +147,86 @@ def test_restored_etcd_machines_are_no_cluster_until_a_control_plane_has_served(
         Holding(name="cp-2", unfinished=restore),
     )
     assert verdict.decide(Evidence(read, has_quorum=True)).state is state
+
+
+FOUNDED = Membership(50, tuple(member(name, name) for name in ("m-0", "m-1", "m-2")))
+
+
+def machine(name: str, word: str) -> Holding:
+    """`old` has the founded cluster's data, and `newN` that of the repair at time N. `+`: its etcd runs."""
+    kind, program = word.rstrip("+"), Program.RUNNING if word.endswith("+") else Program.STARTING
+    data, fields = StoredMembers(name, "1", FOUNDED), {"programs": {ETCD: program}, "configured_at": "0"}
+    if kind.startswith(("new", "gone")):
+        at = kind[-1]
+        data = StoredMembers(at, f"1{at}", Membership(1, (member(name, at),)))
+        fields |= {"repair": Repair("etcd recover", at, True), "configured_at": at}
+    elif kind == "anew":
+        data = StoredMembers(name, "1", Membership(5, (member(name, name),)))
+    elif kind in ("damaged", "behind"):
+        fields["damage"] = Damage(kind, name, is_relative=kind == "behind")
+    return holding(name, None if kind == "damaged" or kind.startswith("gone") else data, **fields)
+
+
+def judge(words: str, *, has_quorum: bool = True) -> verdict.Verdict:
+    read = tuple(machine(f"m-{number}", word) for number, word in enumerate(words.split()))
+    return verdict.decide(Evidence(read, has_quorum=has_quorum))
+
+
+@pytest.mark.parametrize(
+    ("words", "beginning", "choices"),
+    [
+        ("old+ old+ new1+", "two clusters serve", {"m-0, m-1": "m-2", "m-2": "m-0 m-1"}),
+        ("old+ old+ anew+", "two clusters serve", {"m-0, m-1": "m-2", "m-2": "m-0 m-1"}),
+        ("new1+ new2+ old+", "two clusters serve", {"m-0": "m-1 m-2", "m-1": "m-0 m-2"}),
+        ("new1+ new2+ new3+", "3 clusters serve", {"m-0": "m-1 m-2", "m-1": "m-0 m-2", "m-2": "m-0 m-1"}),
+        ("old+ old+ new1", "the machines hold", {"m-0, m-1": "m-2", "m-2": "m-0 m-1"}),
+        ("old damaged anew+", "the machines hold", {"m-0": "m-2", "m-2": "m-0"}),
+    ],
+)
+def test_the_operator_chooses_between_clusters(words: str, beginning: str, choices: dict[str, str]) -> None:
+    error = advice.refusal(judge(words))
+    assert error.reason == "KB_ETCD_DISPUTED" and error.message.startswith(beginning)
+    offered = (each.partition(", run ") for each in error.hint.split("to keep ")[1:])
+    found = {kept: " ".join(sorted(re.findall(r"set-aside` on (m-\d)", rest))) for kept, _, rest in offered}
+    assert found == choices
+
+
+@pytest.mark.parametrize(
+    ("words", "has_quorum", "state", "replaced", "dropped"),
+    [
+        ("old+ old new1+", True, State.RUNNING, "", "m-0 m-1"),
+        ("old+ old+ gone1", True, State.RUNNING, "m-2", ""),
+        ("new1+ gone2 old", True, State.RUNNING, "m-1", "m-2"),
+        ("old old gone1", False, State.LOST, "m-2", "m-0 m-1"),
+        ("old+ old+ old", True, State.RUNNING, "", ""),
+        ("old+ old+ damaged", True, State.RUNNING, "m-2", ""),
+        ("old+ old+ behind", True, State.RUNNING, "m-2", ""),
+        ("old+ damaged behind", False, State.STOPPED, "m-1", ""),
+        ("old+ damaged damaged", False, State.NO_QUORUM, "m-1 m-2", ""),
+        ("damaged damaged damaged", False, State.LOST, "m-0 m-1 m-2", ""),
+        ("damaged+ damaged+ damaged+", True, State.LOST, "m-0 m-1 m-2", ""),
+    ],
+)
+def test_who_needs_new_data(words: str, has_quorum: bool, state: State, replaced: str, dropped: str) -> None:
+    found = judge(words, has_quorum=has_quorum)
+    assert (found.state, found.dropped) == (state, {*dropped.split()})
+    assert [each.name for each in found.emptied] == replaced.split()
+
+
+@pytest.mark.parametrize(
+    ("line", "is_damage"),
+    [
+        ("panic: tocommit(51) is out of range [lastIndex(30)]. Was the raft log corrupted, truncated", True),
+        ('{"level":"fatal","msg":"failed to open WAL","error":"walpb: crc mismatch"}', True),
+        ("panic: failed to recover v3 backend from snapshot", True),
+        ("[signal SIGBUS: bus error code=0x2 addr=0x7f pc=0x9]", True),
+        ('{"msg":"failed to read WAL, cannot be repaired","error":"no space left on device"}', False),
+        ('{"level":"panic","msg":"failed to open database","error":"permission denied"}', False),
+        ('{"level":"fatal","error":"listen tcp 10.0.0.11:2380: bind: address already in use"}', False),
+        ('{"level":"fatal","error":"tls: private key does not match public key"}', False),
+        ("flag provided but not defined: -quota", False),
+        ("", False),
+    ],
+)
+def test_only_damaged_data_is_a_reason_for_a_replacement(line: str, is_damage: bool) -> None:
+    assert (member_damage.from_log(line, "1") is not None) == is_damage
