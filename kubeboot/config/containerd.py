@@ -1,5 +1,7 @@
 """containerd's unit, socket, directories and client, for the packages that cannot import `components`."""
 
+import shlex
+
 UNIT = "containerd.service"
 CONFIG_DIR = "/etc/containerd"
 CONFIG = f"{CONFIG_DIR}/config.toml"
@@ -22,3 +24,13 @@ NAMESPACE = "k8s.io"
 CTR = f"ctr -n {NAMESPACE}"
 SHIM = "containerd-shim"
 """The name prefix of the shim processes that supervise containers."""
+
+
+def set_aside_hint(root: str = DATA_DIR) -> str:
+    """Return how to give containerd empty data. Only a reboot ends the containers that it then forgets."""
+    script = (
+        f"cd {shlex.quote(root)} && systemctl stop kubelet containerd && "
+        "mv io.containerd.* $(mktemp -d damaged-XXXX) && "
+        f"if grep -qs ^{SHIM} /proc/*/comm; then reboot; fi"
+    )
+    return f"to set containerd's data aside, run `sudo sh -c {shlex.quote(script)}` on this machine"

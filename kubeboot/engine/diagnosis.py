@@ -99,6 +99,13 @@ class LogLine:
     source: str
     text: str
 
+    def excerpt(self, length: int) -> str:
+        """Return the text, shortened. The kubelet's message about a pod has the cause at its end."""
+        text = self.text.strip()
+        if len(text) <= length or "Error syncing pod" not in text:
+            return text[:length]
+        return "…" + text.rpartition(" podUID=")[0].replace("\\", "")[-length:]
+
 
 @dataclasses.dataclass(frozen=True)
 class LikelyCause:
@@ -114,7 +121,7 @@ class LikelyCause:
     def __str__(self) -> str:
         return (
             f"likely cause: {self.cause.meaning}\n"
-            f"    seen in {self.line.source}: {self.line.text.strip()[:300]}\n"
+            f"    seen in {self.line.source}: {self.line.excerpt(300)}\n"
             f"    fix: {self.cause.fix}"
         )
 
@@ -160,12 +167,15 @@ def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
     """Yield the log lines from the time of the failure, of the components that the wait concerns."""
     stopped_age = wait.seconds + timeouts.scaled(BEFORE_WAIT)
     running_age = min(stopped_age, timeouts.scaled(RECENT))
+    failures: dict[str, pod_logs.StartFailure] = {}
     for unit in ("containerd", "kubelet"):
         is_active = host.unit(f"{unit}.service").active == "active"
         if is_active and unit == "containerd":
             continue  # the kubelet logs containerd's errors too, with the pod that they are about
         if is_active:
-            texts = host.journal_tail(f"{unit}.service", MAX_LINES, running_age).splitlines()
+            texts = pod_logs.read_kubelet_journal(host, running_age)
+            failures = pod_logs.start_failures(texts)
+            texts = [*texts[-MAX_LINES:], *(each.line for each in failures.values())]
         else:
             journal = host.journal_tail(f"{unit}.service", last_words.MAX_LINES, stopped_age)
             texts = last_words.of_unit(journal, MAX_LINES)
@@ -174,7 +184,9 @@ def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
     running = _running_containers(host)
     for pod in host.listdir(LOG_DIR):
         namespace, _, name = pod.partition("_")
-        component = _component_of(name)
+        component, failure = _component_of(name), failures.get(f"{namespace}/{name.partition('_')[0]}")
+        if failure and failure.is_current:
+            continue
         if namespace in ("kube-system", "kube-flannel") and wait.concerns(component):
             since = now - (running_age if component in running else stopped_age)
             yield from read_pod_logs(host, f"{LOG_DIR}/{pod}", since)

@@ -258,6 +258,8 @@ CLUSTER = (
 # A machine: kernel, disks, containerd, kubelet.
 
 _EXEC = r"Failed at step EXEC spawning \S+|fork/exec \S+|\bexec \S+"
+RERUN = "run the same init, join or up again"
+_EMPTY_CONTAINERD = f"{containerd.set_aside_hint()}, and then {RERUN}: it imports the cluster's images"
 _RESTART_APPARMOR = "systemctl restart apparmor containerd"
 _RESTORE_LABELS = "restorecon -R /var/lib/etcd /etc/kubernetes"
 
@@ -266,9 +268,19 @@ MACHINE = (
         "containerd-database",
         _DAMAGED_BOLT,
         "containerd's database is damaged",
-        f"systemctl stop kubelet containerd; move containerd's data (by default {containerd.DATA_DIR}) "
-        "elsewhere, reboot, and run the same init or join again: it imports the cluster's images",
+        _EMPTY_CONTAINERD,
         logged_by="containerd",
+    ),
+    cause(
+        "containerd-files",
+        r"failed to stat parent|failed to open database file|expected at \S+: blob not found|"
+        r"(missing parent \S+ bucket|parent snapshot \S+ does not exist|snapshot does not exist): not found|"
+        r"io\.containerd\.snapshotter\.v1\.\S+: (no such file|file exists)|"
+        r"exec: \W*/pause\W*: stat /pause: no such file",
+        "files of containerd's data are missing or damaged, so it cannot create containers",
+        _EMPTY_CONTAINERD,
+        cause_checks.has_containerd,
+        logged_by="kubelet",
     ),
     cause(
         "kubelet-checkpoint",

@@ -173,12 +173,13 @@ class UnpackDamagedImages(Step):
         with kubelet_restart.afterwards(target.host):  # it would wait for minutes after so many failures
             for snapshot in {image.snapshot for image in target.host.damaged_images()}:
                 target.host.remove_snapshot(snapshot)
-            if target.host.unit(restarts.KUBELET_UNIT).active == "active":
-                _end_api_server_without_etcd(target.host)
+            end_api_server_without_etcd(target.host)
 
 
-def _end_api_server_without_etcd(host: HostTarget) -> None:
+def end_api_server_without_etcd(host: HostTarget) -> None:
     """Kill an API server that has no etcd: its requests hang, which stalls a new kubelet for two minutes."""
+    if host.unit(restarts.KUBELET_UNIT).active != "active":
+        return
     pids = {process.name: process.pid for process in host.processes()}
     has_etcd = host.stat(f"{MANIFEST_DIR}/etcd.yaml") is not None
     if has_etcd and "etcd" not in pids and "kube-apiserver" in pids:

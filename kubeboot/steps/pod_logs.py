@@ -8,12 +8,16 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot.host import last_words
+from kubeboot.host import last_words, pod_logs
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line
 from kubeboot.host.pod_logs import DIRECTORY, LoggedPod
 
 _LINES = 8
+_OLD = 90.0
+"""Seconds after which the log of a container that has ended is old."""
+_NAME_LENGTH = 15
+"""The kernel truncates the names of processes."""
 BRIEF = 8.0
 """Seconds within which a component exits if it rejects its settings. Without an API server it takes ten."""
 _LINE = 1 << 14
@@ -21,10 +25,25 @@ _LINE = 1 << 14
 
 
 def last_log_lines(host: HostView, node: str, components: Sequence[str]) -> str:
-    """Return the last log lines of each component, and of the kubelet if a component has no log."""
-    logs = [(name, tail_log(host, node, name)) for name in components]
-    parts = [f"{name}:\n{text}" for name, text in logs if text]
-    if len(parts) < len(logs):
+    """Return the last log lines of each component, or the kubelet's reason why it has no container.
+
+    The log of a container that ended a while ago is marked as old, and the kubelet's is added.
+    """
+    failures = pod_logs.start_failures(pod_logs.read_kubelet_journal(host, _OLD))
+    running, now = {process.name[:_NAME_LENGTH] for process in host.processes()}, host.facts().clock
+    parts, needs_kubelet = [], False
+    for name in components:
+        failure = failures.get(f"kube-system/{name}-{node}")
+        text, ended = _tail(host, node, name, _LINES)
+        is_old = name[:_NAME_LENGTH] not in running and now - ended > _OLD
+        if failure and failure.is_current:
+            parts.append(f"{name} has no running container, so its log is old; kubelet:\n{failure.line}")
+        elif text and is_old:
+            parts.append(f"{name} (an old log, which ended {(now - ended) / 60:.0f} min ago):\n{text}")
+        elif text:
+            parts.append(f"{name}:\n{text}")
+        needs_kubelet |= not failure and (is_old or not text)
+    if needs_kubelet:
         parts.append(f"kubelet:\n{host.journal_tail('kubelet.service', _LINES)}")
     return "\n".join(parts)
 
@@ -86,12 +105,18 @@ def _time(line: bytes) -> float | None:
 
 def tail_log(host: HostView, node: str, component: str, lines: int = _LINES) -> str:
     """The last words in a static pod's newest log that is not empty, without what the runtime adds."""
+    return _tail(host, node, component, lines)[0]
+
+
+def _tail(host: HostView, node: str, component: str, lines: int) -> tuple[str, float]:
+    """Return the last words, and the time of the last line, which is infinite if it is unknown."""
     files = sorted(_log_files(host, node, component), key=_start_order)
-    logs = [data for path in files if (data := host.read_end(path, last_words.MAX_BYTES))]
+    logs = [data.splitlines() for path in files if (data := host.read_end(path, last_words.MAX_BYTES))]
     if not logs:
-        return ""
-    texts = [parse_line(line)[1] for line in logs[-1].decode(errors="replace").splitlines()]
-    return "\n".join(last_words.of(texts, lines))
+        return "", math.inf
+    newest = max(reversed(logs), key=lambda log: _time(log[-1]) or math.inf)
+    texts = [parse_line(line.decode(errors="replace"))[1] for line in newest]
+    return "\n".join(last_words.of(texts, lines)), _time(newest[-1]) or math.inf
 
 
 def _log_files(host: HostView, node: str, component: str) -> list[str]:

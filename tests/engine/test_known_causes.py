@@ -123,7 +123,7 @@ PUT_RIGHT: Mapping[str, Callable[[FakeHost], None]] = {
     "cni-subnet": lambda host: host.write("/run/flannel/subnet.env", b""),
     "cni": lambda host: host.write("/etc/cni/net.d/10-flannel.conflist", b"{}"),
     **dict.fromkeys(
-        ("cgroup-driver", "cri", "runtime-hangs"),
+        ("cgroup-driver", "containerd-files", "cri", "runtime-hangs"),
         lambda host: host.write(cri.RECORD, b"unix:///run/cri-dockerd.sock"),
     ),
 }

@@ -81,7 +81,7 @@ def _controller(name: str, port: str) -> Iterator[Rule]:
     yield from _static_pod(f"kube-{name}", step, port, "", f"Drift-{step}-ready")
 
 
-_RUNTIME = "Unit-containerd CRI"
+_RUNTIME = "Unit-containerd CRI RuntimeData"
 _SERVICES = f"{_RUNTIME} Unit-kubelet"
 _NODE = "NodeReady-* Drift-node/ready"
 _API = "API Endpoints"
@@ -126,8 +126,9 @@ RULES = (
     Rule(f"Swap Port-10250 {_RUNTIME} {_KUBELET_CREDENTIALS}", "Unit-kubelet"),
     Rule("File-*-kubelet File-var-lib-kubelet-* Drift-kubelet/binary Drift-kubelet/*config", "Unit-kubelet"),
     # Its services
-    Rule(_RUNTIME, "Drift-runtime/service Drift-runtime/unpacked-images Drift-images/*"),
-    Rule(_RUNTIME, "Check-images Check-free_addresses Check-network_agent"),
+    Rule(_RUNTIME, "Drift-runtime/service Drift-runtime/data Drift-runtime/unpacked-images Drift-images/*"),
+    Rule("RuntimeData", "CRI Image-* Pod-* Restarts-* NetworkPolicies Hung-*"),
+    Rule(_RUNTIME, "Check-images Check-lost_data Check-free_addresses Check-network_agent"),
     Rule("Unit-kubelet", f"Drift-kubelet/service {_KUBELET_CERTIFICATE}"),
     Rule(_SERVICES, f"{_NODE} NetworkAgent"),
     Rule("Unit-kubeboot-certificates", "Drift-renewal/timer"),

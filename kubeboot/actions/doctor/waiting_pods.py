@@ -143,8 +143,8 @@ def waiting_pods(survey: Survey) -> Iterator[Finding]:
     for pod in survey.pods:
         is_waiting = pod.is_pending and not pod.is_terminating and pod.since <= survey.young_since
         is_users = pod.namespace not in SYSTEM_NAMESPACES
-        if is_waiting and is_users and (lack := _find(pod, events[pod.namespace, pod.name])):
-            found[pod.workload, *lack].append(pod)
+        if is_waiting and is_users and (match := _find(pod, events[pod.namespace, pod.name])):
+            found[pod.workload, *match].append(pod)
 
     @functools.cache
     def system_of(node: str) -> str:
