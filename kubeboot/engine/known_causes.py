@@ -75,8 +75,8 @@ _DAMAGED_BOLT = (
 """The messages of bbolt, the database of etcd and containerd. A truncated file ends in a bus error."""
 DAMAGED_ETCD = frozenset({"etcd-corrupt", "etcd-database"})
 REPLACE_MEMBER = (
-    "replace this member while a majority of the members work: run `sudo kubeboot reset` on its machine, and "
-    "then `kubeboot up`, or the machine's join command with a new token"
+    "run `kubeboot up`, or the machine's join command with a new token: while the other members have a "
+    "quorum, either one sets this member's data aside and replaces it"
 )
 _RESTORE_OR_REPLACE = (
     "if this is the only member, run `sudo kubeboot etcd snapshot restore latest`; otherwise, "
@@ -192,19 +192,26 @@ CLUSTER = (
         "etcd-lost",
         r"member \S+ has already been bootstrapped",
         "this machine's etcd data is missing, but the etcd cluster still lists the machine as a member",
-        "run kubeboot reset, then join again as a control plane, which replaces the old member",
+        REPLACE_MEMBER,
     ),
     cause(
         "etcd-cluster",
         r"cluster ID mismatch|ignored \(cluster ID",
         "/var/lib/etcd holds the data of another etcd cluster",
-        "run kubeboot reset; or move /var/lib/etcd/member elsewhere, if its data is not needed",
+        "run `kubeboot up`, which compares the data of all members, and says how to keep each cluster",
     ),
     cause(
         "etcd-removed",
         r"the member has been permanently removed from the cluster|member has been removed",
         "this machine was removed from the etcd cluster, but its data still exists",
-        "run kubeboot reset, then join again",
+        "run `sudo kubeboot etcd set-aside` on this machine, which keeps the data, and then join again",
+    ),
+    cause(
+        "etcd-behind",
+        r"tocommit(\(\d+\))? is out of range",
+        "etcd's data is older than what this member has already acknowledged, as after a rolled-back disk",
+        REPLACE_MEMBER,
+        logged_by="etcd",
     ),
     cause(
         "etcd-space",
@@ -216,7 +223,7 @@ CLUSTER = (
         "etcd-members",
         r"etcdserver: unhealthy cluster|not enough started members",
         "etcd does not accept a new member while another member is down",
-        "find that member with kubeboot etcd status, and start it or remove it: kubeboot node remove NAME",
+        "find that member with kubeboot etcd status, and start it; if it is gone: kubeboot node remove NAME",
     ),
     cause(
         "etcd-learner",
