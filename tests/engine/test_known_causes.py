@@ -346,7 +346,7 @@ def test_a_wait_that_times_out_reports_the_cause_its_evidence_and_the_fix() -> N
         "etcd:\nits end\nlikely cause: this machine's etcd data is missing"
     )
     assert "seen in etcd: member 8211f1d0f64f3269" in (error.output or "")
-    assert (error.hint or "").startswith("run kubeboot reset, then join again")
+    assert (error.hint or "").startswith("run `kubeboot up`, or the machine's join command")
 
 
 @every("cause", CAUSES, ids=lambda cause: cause.id)
