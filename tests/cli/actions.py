@@ -12,7 +12,7 @@ from typing import Any
 from unittest import mock
 
 from kubeboot.actions.doctor import examination
-from kubeboot.actions.etcd import member, repair, restore, snapshot
+from kubeboot.actions.etcd import member, repair, restore, set_aside, snapshot
 from kubeboot.actions.etcd import status as etcd_status
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import InitResult, JoinResult, ResetResult, TokenCreateResult
@@ -54,6 +54,7 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     "etcd member": member.set_up_member,
     "etcd export": member.export,
     "etcd remove": member.remove,
+    "etcd set-aside": set_aside.run,
     "etcd recover": repair.recover,
     "etcd restore": restore.restore,
     "etcd snapshot save": snapshot.save,

@@ -106,6 +106,7 @@ IN_A_DATA_CENTRE = (
     Case("e-1$ etcd init", "etcd.yaml"),
     Case("e-2$ etcd join invitation", "etcd", ETCD),
     Case("e-1$ etcd export access", "create access for control planes", ETCD),
+    Case("e-3$ etcd set-aside", "move its data", THREE_MEMBERS),
     Case("e-1$ etcd remove e-3", "e-3", (*THREE_MEMBERS, "e-3$ poweroff")),
     Case("e-1$ etcd recover", "etcd", (*THREE_MEMBERS, "e-3$ poweroff", "e-2$ poweroff")),
     Case("cp-1$ etcd snapshot save etcd.db", "etcd.db with a snapshot from", UP),

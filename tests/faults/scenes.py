@@ -153,6 +153,7 @@ SCENES = {
     "etcd init": Scene("etcd init", "e-1", create=_empty, on="e-1"),
     "etcd join": Scene("etcd join members.tar", "e-1", _exported, create=_empty, on="e-2"),
     "etcd remove": Scene("etcd remove e-3 --yes", "cp-1 e-1 e-2 e-3", on="e-1"),
+    "etcd set-aside": Scene("etcd set-aside --yes", HA, on="cp-3"),
     "etcd status": Scene("etcd status", HA, on="cp-1"),
     "addon enable": Scene("addon enable local-path"),
     "addon disable": Scene("addon disable local-path --yes", prepare=_ADDON),

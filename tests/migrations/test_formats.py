@@ -41,6 +41,7 @@ WITHOUT_API = {
     "etcd recover refuses",
     "etcd join",
     "etcd remove",
+    "etcd set-aside",
     "certs renew",
     "reset a worker",
 }

@@ -22,7 +22,8 @@ def run(emit: Emit, *, dry: bool) -> EtcdRepairResult:
     host = LocalView()
     data_dir = _find_data_dir(host)
     foreign_cluster.require_none(host, hint=local.OTHERS_ETCD)
-    unfinished_repair.require_none(host)
+    if not unfinished_repair.is_final(host):  # Without its new data, that repair can be abandoned.
+        unfinished_repair.require_none(host)
     has_data = set_aside.has_data(host, data_dir)
     if not has_data and member_damage.is_running(host):
         raise errors.Occupied(

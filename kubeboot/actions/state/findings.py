@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from kubeboot import errors, printable
-from kubeboot.actions.state import advice
+from kubeboot.actions.state import advice, key_advice
 from kubeboot.actions.state.holding import Holding
 from kubeboot.actions.state.verdict import State, Verdict
 from kubeboot.preflight.model import Finding
@@ -37,6 +37,7 @@ def of(verdict: Verdict | errors.Occupied) -> Iterator[Finding]:
     for each in _damaged(verdict):
         error = advice.damaged_member(each)
         yield Finding("EtcdDamaged", error.message, error.hint or "", host=each.name)
+    yield from key_advice.findings(verdict.keys)
 
 
 def _damaged(verdict: Verdict) -> list[Holding]:

@@ -10,6 +10,7 @@ from kubeboot import errors
 from kubeboot.actions.machine import unfinished_repair
 from kubeboot.actions.state import lineage, lost_keys
 from kubeboot.actions.state.holding import API_SERVER, ETCD, Holding, Listed, Past, Program
+from kubeboot.actions.state.key_usage import Usage
 from kubeboot.actions.state.lineage import Lineage, Side
 from kubeboot.actions.state.lost_keys import LostKeys
 from kubeboot.components.etcd import local_member, stored_members
@@ -32,6 +33,7 @@ class Evidence:
     unread: tuple[Unread, ...] = ()
     has_quorum: bool = False
     """Whether an API server is ready, or an etcd member has a leader."""
+    usage: Usage = dataclasses.field(default_factory=Usage)
 
     @property
     def has_served(self) -> bool:
@@ -170,7 +172,7 @@ def decide(evidence: Evidence) -> Verdict:
     unread = () if is_users else tuple(each for each in evidence.unread if each.role == role)
     verdict = Verdict(State.RUNNING, evidence, holders, found, _find_voters(found, holders, unread))
     servers = (*verdict.startable, *(each for each in verdict.emptied if each.past is Past.SERVED))
-    keys = lost_keys.find(servers, found.dropped)
+    keys = lost_keys.find(servers, found.dropped, evidence.usage)
     return dataclasses.replace(verdict, state=_find_state(verdict, is_users=is_users), keys=keys)
 
 

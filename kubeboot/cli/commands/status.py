@@ -44,7 +44,7 @@ def status(ctx: click.Context, /, **_: object) -> int:
     selection = Selection(ctx, waits=False)
     cluster, machine = _read(selection)
     findings = _compare_machines(selection, cluster, machine, runtime.say)
-    is_healthy = cluster.healthy and not findings
+    is_healthy = cluster.healthy and all(each.level != "error" for each in findings)
     data = {
         **_data(cluster),
         "healthy": is_healthy,

@@ -13,7 +13,7 @@ from kubeboot.host.cri.logs import parse_line
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.steps import restarts
 
-_LINES = 2
+LINES = 2
 """The lines up to each fatal message. etcd has survived what it logged before."""
 _POD = re.compile(r"kube-system_etcd-.+_[0-9a-f]{32}")
 """Only the UID of a static pod has no hyphens."""
@@ -81,7 +81,7 @@ def _read_last_words(host: HostView) -> str:
     logs = ((host.read_end(path, last_words.MAX_BYTES) or b"").decode(errors="replace") for path in paths)
     runs = ([parse_line(line) for line in log.splitlines()] for log in logs if log)
     last = max(runs, key=lambda lines: lines[-1][0], default=[])
-    return "\n".join(last_words.of([text for _, text in last], _LINES))
+    return "\n".join(last_words.of([text for _, text in last], LINES))
 
 
 def from_log(text: str, member_id: str) -> Damage | None:

@@ -29,7 +29,7 @@ from kubeboot.fleet.access.connect import (
     map_parallel,
 )
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.discovery import moved_together, read_ahead, silent_cluster
+from kubeboot.fleet.discovery import key_review, moved_together, read_ahead, silent_cluster
 from kubeboot.fleet.discovery.heartbeats import Heartbeats
 from kubeboot.fleet.discovery.machine_state import (
     ControlPlaneState,
@@ -263,7 +263,8 @@ def _find_cluster(
     states: list[ControlPlaneState], survey: Survey, read_foreign: ReadForeign | None
 ) -> Cluster | None:
     """Read the cluster from an API server whose etcd member stays. Evidence ends the wait for one."""
-    found = first_ready_api(states, read_foreign, survey.shows_cause)
+    read = functools.partial(first_ready_api, read_foreign=read_foreign, is_in_vain=survey.shows_cause)
+    found = key_review.read_cluster(states, lambda: survey.with_quorum.keys, read)
     if found is None or _can_lead(found.lead.name, verdict := survey.with_quorum):
         return found
     others = [state for state in states if _can_lead(state.machine.name, verdict)]
@@ -298,7 +299,7 @@ def _with_api(
         moved_together.require_no_exchange(etcd or states, states if etcd else ())
     existing = dataclasses.replace(
         existing,
-        shared_files={**verdict.keys.copies.get(existing.lead.name, {}), **existing.shared_files},
+        shared_files={**existing.shared_files, **verdict.keys.copies.get(existing.lead.name, {})},
         dropped=frozenset(address for each in verdict.lineage.dropped for address in each.addresses),
     )
     return Discovery(existing, existing.lead, verdict, existing.moved)
@@ -494,7 +495,11 @@ def discover(
             reached, states = _combined(connector.connect_all(present), etcd), _finished(reading)
             verdict = Survey(inventory, reached).with_quorum
             if verdict.state is State.RUNNING and not (
-                verdict.down or any(advice.unread_outsiders(verdict)) or verdict.dropped
+                verdict.down
+                or verdict.keys.wrong
+                or verdict.keys.disputes
+                or any(advice.unread_outsiders(verdict))
+                or verdict.dropped
             ):
                 found = _with_api(existing, verdict, states, reached, corrected=corrected)
                 return _without_former_members(reached, found), found

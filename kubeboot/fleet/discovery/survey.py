@@ -16,7 +16,7 @@ from kubeboot.actions.state.verdict import Evidence, State, Unread, Verdict
 from kubeboot.engine import journal
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector, ConnectResult, map_parallel
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.discovery import owners_etcd
+from kubeboot.fleet.discovery import key_review, owners_etcd
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_api import knows_leader
@@ -98,7 +98,8 @@ class Survey:
         lost = {n: self._machines[n] for n, each in found.items() if not each.settings and each.role in peers}
         again, failed = map_parallel(lost, lambda machine: _read_holding(machine, peers[machine.role]))
         failures = {**self._failures, **failures, **failed}
-        return _evidence(self._listed, self._with_leaders(found | again), failures)
+        evidence = _evidence(self._listed, self._with_leaders(found | again), failures)
+        return key_review.with_usage(evidence, self._machines.values())
 
     def _with_leaders(self, found: dict[str, Holding]) -> dict[str, Holding]:
         """Ask the running members for their leaders, if there may be more than one cluster."""

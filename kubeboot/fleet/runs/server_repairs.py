@@ -41,16 +41,17 @@ def adapt(task: Task, verdict: Verdict) -> Task:
     """Let a damaged member be replaced, and a server that is down get the cluster's version."""
     if task.name not in verdict.down:
         return task
-    plan = task.plan
-    for damage in (each.damage for each in verdict.emptied if each.name == task.name and each.damage):
-        steps = (
-            dataclasses.replace(step, damage=damage) if isinstance(step, AddLearner) else step
-            for step in plan.steps
-        )
-        plan = dataclasses.replace(plan, steps=tuple(steps))
+    plan = with_damage(task.plan, task.name, verdict)
     if _can_stop(task.name, verdict) and version_change.other_minor(plan, task.machine.host):
         plan = _with_other_kubelet(plan, task.on)
     return dataclasses.replace(task, plan=plan)
+
+
+def with_damage(plan: Plan, name: str, verdict: Verdict) -> Plan:
+    """Tell the step that replaces a member of its damage, which a running member does not show."""
+    damage = next((each.damage for each in verdict.emptied if each.name == name), None)
+    steps = (dataclasses.replace(s, damage=damage) if isinstance(s, AddLearner) else s for s in plan.steps)
+    return dataclasses.replace(plan, steps=tuple(steps))
 
 
 def _can_stop(name: str, verdict: Verdict) -> bool:

@@ -55,6 +55,7 @@ ALLOWED_DURING: Mapping[str, tuple[ChangeKind, ...]] = {
     "etcd snapshot save": _ANY,
     "etcd snapshot restore": _ANY,
     "etcd recover": _ANY,
+    "etcd set-aside": _ANY,
     "etcd init": _ANY,
     "etcd join": _ANY,
     "etcd remove": _ANY,
