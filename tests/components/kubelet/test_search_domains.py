@@ -11,7 +11,7 @@ from kubeboot.components.effective import kubelet as effective
 from kubeboot.components.kubelet import kubelet_service, search_domains
 from tests.fakes.datacentre import earlier
 from tests.fakes.datacentre.centre import DataCentre
-from tests.fakes.datacentre.clusters import Cluster, created, with_hostnames
+from tests.fakes.datacentre.clusters import Cluster, by_kubeadm, created, with_hostnames
 from tests.fakes.datacentre.machine import Machine
 from tests.variants import long
 
@@ -102,3 +102,16 @@ def test_a_later_drop_in_of_the_user_is_named() -> None:
     cluster["cp-1"].write(own, b"resolvConf: /etc/resolv.conf\n", 0o600)
     report = cluster.run("up", {"dns": {"wildcardDomains": "drop"}})
     assert "KB_DECISION" in report.text and own in report.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_adopted", [False, long(True)])
+def test_a_node_that_joins_an_older_cluster_is_like_the_others(is_adopted: bool) -> None:
+    cluster = by_kubeadm("cp-1") if is_adopted else earlier.revived(earlier.V1_4)
+    if is_adopted:
+        cluster.run("adopt --yes").require_success()
+    join = cluster.run_on("cp-1", "init").require_success().last["joinCommand"].removeprefix("kubeboot ")
+    with_hostnames(cluster.centre, "w-9")
+    give_domains(cluster["w-9"])
+    assert "KB_DECISION" in cluster.run_on("w-9", join).text
+    assert pods_get(cluster["w-9"]) == BOTH
