@@ -101,10 +101,20 @@ def back_up(op: Operator, cluster: Cluster) -> None:
     _save(op, cluster, is_snapshot=_runs_etcd(cluster) and op.chance(0.4))
 
 
+def _begin_and_abandon(op: Operator, survivor: str) -> None:
+    """A recovery that is abandoned leaves nothing that the next one would notice."""
+    op.log.append(f"a recovery on {survivor} is killed, and then abandoned")
+    op.centre.run("etcd recover --yes", on=survivor, kill_after=1 + len(op.log) % 25)
+    op.centre.run("etcd recover --undo", on=survivor).require_success()
+    op.centre.wait()
+
+
 @rule("etcd recover", when=lambda cluster: _runs_etcd(cluster) and len(cluster.etcd_members) > 1, weight=12)
 def recover_quorum(op: Operator, cluster: Cluster) -> None:
     survivor, lost = _lose_other_voters(op, cluster)
     seen = max((each.store.revision for each in op.centre[survivor].running(Etcd)), default=0)
+    if len(op.log) % 3 == 0:
+        _begin_and_abandon(op, survivor)
     op.local("etcd recover", cluster, [survivor], members=cluster.without(*lost))
     revisions = [each.store.revision for each in op.centre[survivor].running(Etcd)]
     is_raised = cluster.history[-1].ends or all(each > seen + 1_000_000 for each in revisions)
