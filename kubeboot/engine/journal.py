@@ -104,6 +104,12 @@ def find_damaged_line(host: HostView) -> int:
     return _parse(host.read(PATH) or b"")[1]
 
 
+def may_lack_records(host: HostView) -> bool:
+    """Return whether the journal shows that it was overwritten or cut."""
+    data = host.read(PATH)
+    return data is not None and (not data.endswith(b"\n") or bool(_parse(data)[1]))
+
+
 def drop_damaged_lines(host: HostTarget) -> None:
     """Keep a copy of the journal, and only its entries in the journal itself."""
     data = host.read(PATH) or b""

@@ -76,6 +76,7 @@ def test_an_etcd_machine_gets_its_settings_again() -> None:
     cluster = created("cp-1 e-1")
     before = cluster["e-1"].content(etcd_machine.DESCRIPTION)
     harm(cluster, "e-1", "overwritten", etcd_machine.DESCRIPTION)
+    cluster.run_on("e-1", "etcd init").require_refusal("KB_ETCD_FILE", "`kubeboot up`")
     repair(cluster, "up")
     assert cluster["e-1"].content(etcd_machine.DESCRIPTION) == before
 
@@ -97,3 +98,14 @@ def test_the_copy_of_the_settings_that_version_1_4_wrote_is_intact_until_it_is_c
     assert cluster_description.read_description(cluster["cp-1"]) is None
     cluster.run("up --config cluster.yaml").require_success()
     assert cluster_description.read_description(cluster["cp-1"]) is not None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("names", ["cp-2", "w-1", "cp-1 cp-2 cp-3"])
+@pytest.mark.parametrize("change", ["cut", "overwritten"])
+def test_many_files_of_several_machines_are_repaired_at_once(change: str, names: str) -> None:
+    cluster = created("cp-1 cp-2 cp-3 w-1")
+    for name in names.split():
+        spared = (cluster_description.PATH,) if name == "cp-3" else ()
+        harm(cluster, name, change, *(each for each in FILES if each in cluster[name].files.keys() - spared))
+    repair(cluster, "up")

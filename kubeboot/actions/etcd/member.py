@@ -153,10 +153,17 @@ def _require_same_etcd(host: HostView, invited: EtcdInvitation | None) -> None:
 
 
 def _require_no_loss(host: HostView, facts: Facts) -> None:
-    """Raise if `etcd init` would replace lost data or keys, or start a member that was dropped."""
+    """Raise if `etcd init` would replace lost data, keys or settings, or start a member that was dropped."""
     verdict = alone.decide(host, facts, "etcd")
-    if lost := alone.find_lost_data(verdict.evidence.read[0]):
+    (own,) = verdict.evidence.read
+    if lost := alone.find_lost_data(own):
         raise alone.explain_loss(verdict, host, lost)
+    if own.data and not own.settings and host.stat(etcd_machine.DESCRIPTION):
+        raise errors.ConfigInvalid(
+            f"{etcd_machine.DESCRIPTION} is damaged, so etcd's settings are unknown; nothing was changed",
+            hint="run `kubeboot up`, which writes it again, or copy it from another etcd machine",
+            reason="KB_ETCD_FILE",
+        )
 
 
 def member_hosts(invited: EtcdInvitation | None) -> tuple[str, ...]:

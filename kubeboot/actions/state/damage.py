@@ -11,7 +11,7 @@ from kubeboot.components.control_plane import api_server_pause, static_pod
 from kubeboot.components.control_plane.control_plane_pods import API_SERVER
 from kubeboot.components.credentials import certificates
 from kubeboot.components.etcd import stacked_etcd
-from kubeboot.engine import journal
+from kubeboot.engine import journal, last_working
 from kubeboot.engine.edits import fingerprints
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Ok, Step, View
@@ -33,6 +33,9 @@ def read(
     `data_version` is that of the other members' data, if this one has none.
     """
     found = batch_reads.fetch_and_read(host, lambda: _read(whole, host, has_moved=has_moved))
+    if found.is_stopped and not (found.is_paused or own.rotated_keys):
+        unrecorded = batch_reads.fetch_and_read(host, lambda: _find_unrecorded(whole, host))
+        found = dataclasses.replace(found, steps=found.steps | unrecorded)
     if not (found.steps or found.is_stopped or data_version):
         return found
     data_version = data_version or former_versions.read_data_version(host, own.data_dir)
@@ -70,6 +73,22 @@ def _is_damaged(host: HostView, path: str, written: journal.Written) -> bool:
     return stat is None or not stat.size or bool(known and fingerprints.of_file(host, path) not in known)
 
 
+def _find_unrecorded(whole: Plan, host: HostView) -> set[str]:
+    """Return the files that differ from the plan, and whose fingerprints a damaged journal has lost.
+
+    During an upgrade, a file may differ for a good reason.
+    """
+    if not journal.may_lack_records(host) or host.listdir(last_working.STAGED_DIR):
+        return set()
+    written = journal.read_written(host)
+    unknown = {step for step, path in revival.files(whole).items() if path not in written}
+    return {step.id for step in whole.steps if step.id in unknown and _differs(step, host)}
+
+
+def _differs(step: Step, host: HostView) -> bool:
+    return step.check(View(host, NoApi()), Values()) != Ok()
+
+
 def _is_invalid(host: HostView, step: certificates.EnsureCertificate) -> bool:
     """A certificate that only expires soon is kept, because a rotation may have given it a longer chain."""
     signer = next(row.file for row in profiles.AUTHORITIES if row.name == step.row.signer)
@@ -99,10 +118,6 @@ def read_settings(requested: Plan, host: HostView, own: Holding) -> Damage | Non
 
     The settings on the machine may be the cause. A pod of another version is left to its unfinished upgrade.
     """
-
-    def differs(step: Step) -> bool:
-        return step.check(View(host, NoApi()), Values()) != Ok()
-
     wanted = set[str]()
     if host.unit(restarts.KUBELET_UNIT).active != "active":
         wanted |= {*revival.KUBELET_FILES, "runtime/config"}
@@ -110,7 +125,7 @@ def read_settings(requested: Plan, host: HostView, own: Holding) -> Damage | Non
         for pod in _stopped(requested, host):
             if static_pod.read_container(host.read(pod.pod.path)).get("image") in (None, pod.pod.image):
                 wanted |= revival.API_SERVER_FILES if pod.id == API_SERVER else {pod.id}
-    if not any(differs(step) for step in requested.steps if step.id in wanted):
+    if not any(_differs(step, host) for step in requested.steps if step.id in wanted):
         return None
     found = read(requested, host, own)
     return dataclasses.replace(found, steps=found.steps | wanted)

@@ -94,13 +94,12 @@ def is_own(data: bytes) -> bool:
 def was_set_up(view: HostView) -> bool:
     """Return whether the journal shows that kubeboot has started to add this machine to a cluster.
 
-    If the journal is damaged, the kubelet's flags show it.
+    If the journal is damaged, it is enough that the kubelet's flags are not intact ones of kubeadm.
     """
-    entries = journal.read_entries(view)
-    if any(entry.get("run") in SETUP_RUNS for entry in entries):
+    if any(entry.get("run") in SETUP_RUNS for entry in journal.read_entries(view)):
         return True
-    is_damaged = journal.find_damaged_line(view) or (not entries and view.read(journal.PATH) is not None)
-    return bool(is_damaged) and is_own(view.read(kubelet_service.FLAGS) or b"")
+    flags = view.read(kubelet_service.FLAGS) if journal.may_lack_records(view) else None
+    return flags is not None and (is_own(flags) or not flags.endswith(b'"\n'))
 
 
 def require_none(view: HostView, machine: str = "this machine", hint: str = "") -> None:

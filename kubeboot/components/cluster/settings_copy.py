@@ -34,8 +34,7 @@ def read(
     if data.endswith(b"\n") and data.count(b"\n") >= dump(spec).count(b"\n"):
         return spec
     # The format may have had fewer fields when the file was written.
-    is_intact = _is_as_written(view, path, data)
-    return spec if is_intact or (is_intact is None and data.endswith(b"\n")) else None
+    return None if _is_as_written(view, path, data) is False else spec
 
 
 def _is_as_written(view: HostView, path: str, data: bytes) -> bool | None:
