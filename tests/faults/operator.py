@@ -87,9 +87,10 @@ class Operator:
         """Return the hint, or one of its alternatives. The operator knows which keys are the right ones."""
         hint = problem.get("hint") or ""
         sides = re.split(rf"(?=to keep \D*?{_NAMES.replace('(', '(?:', 1)})", hint)[1:]
-        if "--keys-from" in hint:
-            right = [name for name in _names(r"--keys-from (\S+)", hint) if self._has_current_keys(name)]
-            return f"add `--keys-from {right[0]}`" if right else hint.rpartition("--keys-from")[2]
+        if choices := re.findall(r"`kubeboot up --keys-from ([^`]+)`", hint):
+            right = [each for each in choices if self._has_current_keys(each.split(","), problem["message"])]
+            assert right or self.case.history.progress, "no choice has the cluster's keys"
+            return f"add `--keys-from {(right or choices)[0]}`"
         if "to finish it" in hint and self.case.choice % 2:
             return hint.partition(_OTHERWISE)[2]
         if not sides:
@@ -100,8 +101,11 @@ class Operator:
         self._kept = _names(_NAMES, side)[0]
         return side
 
-    def _has_current_keys(self, name: str) -> bool:
-        return all(self.cluster[name].content(path) == self.backup[name].content(path) for path in SHARED)
+    def _has_current_keys(self, names: list[str], message: str) -> bool:
+        keys = (path for path in SHARED if path in message and SHARED[path][-1] == path)
+        return all(
+            any(self.cluster[n].content(key) == self.backup[n].content(key) for n in names) for key in keys
+        )
 
     @property
     def _is_repairer_off(self) -> bool:
@@ -128,7 +132,12 @@ class Operator:
         for name in _names(rf"copy [^`;]* back to {_NAMES}", hint):
             for path in dict.fromkeys(re.findall(rf"{PKI}/[\w./-]+\w", problem["message"] + hint)):
                 self.cluster[name].write(path, self.backup[name].content(path), 0o600)
+            if "needs a reboot" in hint:
+                self.cluster[name].power_off()
+                self.cluster[name].power_on()
             yield self._note(f"copied files to {name}")
+        if hint.startswith("run `kubeboot up`"):
+            yield "up"
         shell = [*_shell_commands(hint, problem.get("host", ""))]
         for name, words in shell:
             if words[0] == "touch":
