@@ -17,7 +17,7 @@ import pytest
 from kubeboot.components.etcd import data, local_member
 from kubeboot.kube.bootstrap import rbac, removed_nodes
 from kubeboot.paths import SUPER_ADMIN_CONF
-from tests.e2e.support import etcd
+from tests.e2e.support import acknowledged_writes, etcd
 from tests.e2e.support.etcd import status
 from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, members
 from tests.e2e.support.kube import configmaps, kubectl, ready
@@ -70,6 +70,47 @@ def test_up_begins_to_restore_a_quorum_within_half_a_minute(site: Site, cp: Mach
     assert seconds < 30 and status(cp)["survivesLossOf"] == 1
 
 
+def test_the_first_member_does_not_start_without_its_log(lab: Lab, cp: Machine) -> None:
+    """First the log's directory is gone, and then only its files, which leaves the marker."""
+    assert "initial-cluster-state" not in cp.run("cat", local_member.manifest_path("etcd")).out
+    log, saved = f"{DATA}/member/wal", f"{DATA}/saved-wal"
+    etcd.make_cold(lab, "cp-1")
+    for damage in (f"mv {log} {saved}", f"mkdir {log}; cp {saved}/{data.MARKER}* {log}"):
+        since = cp.run("date", "+@%s").out.strip()
+        cp.run("sh", "-ec", f"{damage}; systemctl start kubelet")
+        refusal = ("journalctl", "-u", "kubelet", "--since", since, "--grep", "etcd-data-marker.*type check")
+        eventually("the kubelet's refusal", 120, lambda seen=refusal: cp.run(*seen, check=False).code == 0)
+        assert cp.run("pidof", "etcd", check=False).out == ""
+        cp.run("sh", "-ec", "systemctl stop kubelet; sleep 1")
+    cp.run("sh", "-ec", f"rmdir {log}; mv {saved} {log}; systemctl enable --now kubelet")
+    eventually("the member to return", 180, lambda: status(lab["cp-2"])["healthy"])
+
+
+def test_an_interrupted_recovery_is_abandoned_when_its_majority_returns(site: Site, cp: Machine) -> None:
+    """The recovery is killed while its forced member runs, which must not make the others exit."""
+    lab, planes = site.lab, [site[name] for name in ("cp-1", *OTHERS)]
+    with acknowledged_writes.writing(*planes) as writer:
+        writer.await_writes(cp)
+        destroy(lab, *OTHERS)
+        eventually("the loss of quorum", 60, lambda: status(cp)["hasQuorum"] is False)
+        killed = "KUBEBOOT_FAIL=recover/prepared:journal:kill kubeboot etcd recover --yes; [ $? = 137 ]"
+        cp.run("sh", "-c", killed)
+        assert "--force-new-cluster" in cp.run("pgrep", "-ax", "etcd").out
+        boot(lab, *OTHERS)
+        for name in OTHERS:
+            writer.await_writes(site[name], seconds=300)
+        resumed = cp.run("kubeboot", "etcd", "recover", "--yes", check=False)
+        assert resumed.code == 7 and "KB_ETCD_ANSWERS" in resumed.err, resumed.err
+        refused = site.kubeboot("up", code=7).err
+        (advice,) = re.findall(r"`sudo (kubeboot [^`]+)` on cp-1", refused)
+        assert advice == "kubeboot etcd recover --undo", refused
+        cp.run(*advice.split())
+        site.kubeboot("up")
+        writer.await_writes(cp)
+    writer.require_stored(*planes)
+    assert status(cp)["survivesLossOf"] == 1 and "before-" not in cp.run("ls", DATA).out
+
+
 def test_a_member_that_has_started_empty_has_the_same_ids_and_is_not_believed(
     site: Site, cp: Machine
 ) -> None:
@@ -85,7 +126,8 @@ def test_a_member_that_has_started_empty_has_the_same_ids_and_is_not_believed(
     assert local_member.read_ids(cp.host, DATA) == before
     refused = site.kubeboot("up", "--yes", code=7).err
     assert "KB_ETCD_DISPUTED" in refused and "reset" not in refused, refused
-    cp.run("sh", "-ec", re.findall(r"`sudo (sh -c '.*?')`", refused)[0])
+    assert "to keep cp-2, cp-3, run `sudo kubeboot etcd set-aside` on cp-1" in refused, refused
+    cp.run("kubeboot", "etcd", "set-aside")
     site.kubeboot("up")
     assert "configmap/orders" in configmaps(cp) and status(cp)["survivesLossOf"] == 1
 
@@ -108,8 +150,8 @@ def test_up_leaves_the_members_that_a_restore_has_dropped_stopped(site: Site, cp
     assert "configmap/orders" in configmaps(cp) and members(cp) == {"cp-1": True}
     for name in OTHERS:
         assert site[name].run("pidof", "etcd", "kubelet", check=False).out == ""
-        assert f"run `sudo kubeboot reset --force` on {name}" in refused, refused
-    etcd.together(site.lab, OTHERS, "kubeboot", "reset", "--force")
+        assert f"run `sudo kubeboot etcd set-aside` on {name}" in refused, refused
+    etcd.together(site.lab, OTHERS, "kubeboot", "etcd", "set-aside")
     site.kubeboot("up")
     assert status(cp)["survivesLossOf"] == 1
 
