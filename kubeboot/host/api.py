@@ -29,6 +29,7 @@ from kubeboot.host.model import (
     IptablesTable,
     Link,
     Listener,
+    LostData,
     Mount,
     PackagedFile,
     PackageUpdates,
@@ -96,6 +97,10 @@ class HostView(Protocol):
     def containers(self) -> tuple[Container, ...]: ...
     def damaged_images(self) -> tuple[DamagedImage, ...]:
         """Images whose containers cannot run, because unpacked files are damaged."""
+        ...
+
+    def lost_runtime_data(self) -> tuple[LostData, ...]:
+        """The missing and damaged parts of the data of a running containerd."""
         ...
 
     def leaked_addresses(self, directory: str) -> tuple[str, ...]:
@@ -299,6 +304,10 @@ class HostTarget(HostView, Protocol):
 
     def remove_container(self, id: str) -> None: ...
     def stop_sandbox(self, endpoint: str, id: str) -> None: ...
+    def forget_lost_runtime_data(self) -> None:
+        """Make containerd forget the layers and images whose files are gone, unless they are in use."""
+        ...
+
     def remove_snapshot(self, key: str) -> None:
         """Remove an unpacked layer with the layers and containers on it; containerd unpacks it again."""
         ...

@@ -14,6 +14,7 @@ from kubeboot.host import (
     bpf_filters,
     commands,
     containerd,
+    containerd_data,
     iptables,
     kubelet,
     name_lookups,
@@ -47,6 +48,7 @@ from kubeboot.host.model import (
     Image,
     IptablesTable,
     Link,
+    LostData,
     Mount,
     PackagedFile,
     PackageUpdates,
@@ -173,6 +175,10 @@ class CommandView(abc.ABC):
     def damaged_images(self) -> tuple[DamagedImage, ...]:
         """Images whose containers cannot run, because unpacked files are damaged."""
         return self._query(containerd.list_damaged_images())
+
+    def lost_runtime_data(self) -> tuple[LostData, ...]:
+        """The missing and damaged parts of the data of a running containerd."""
+        return self._query(containerd_data.list_lost())
 
     def leaked_addresses(self, directory: str) -> tuple[str, ...]:
         """Return the addresses that host-local reserves for no sandbox; none if containerd is unavailable."""
@@ -400,6 +406,10 @@ class CommandTarget(CommandView):
     def stop_sandbox(self, endpoint: str, id: str) -> None:
         """Stop a pod's sandbox in an external runtime, so that the kubelet creates a new one."""
         Client(endpoint, self._query).stop_sandbox(id)
+
+    def forget_lost_runtime_data(self) -> None:
+        """Make containerd forget the layers and images whose files are gone, unless they are in use."""
+        self._execute(containerd_data.forget_lost())
 
     def remove_snapshot(self, key: str) -> None:
         """Remove an unpacked layer with the layers and containers on it."""

@@ -187,6 +187,22 @@ class Image:
 
 
 @dataclasses.dataclass(frozen=True)
+class LostData:
+    """A file or directory of containerd that lacks what its database lists, or a damaged database."""
+
+    path: str
+    is_database: bool = False
+
+    @property
+    def root(self) -> str:
+        """containerd's data directory."""
+        return self.path.rpartition("/io.containerd.")[0]
+
+    def __str__(self) -> str:
+        return f"{self.path} is damaged" if self.is_database else f"the content of {self.path} is missing"
+
+
+@dataclasses.dataclass(frozen=True)
 class DamagedImage:
     """An image whose unpacked files in containerd differ from its layers.
 

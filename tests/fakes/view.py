@@ -28,6 +28,7 @@ from kubeboot.host.model import (
     IptablesTable,
     Link,
     Listener,
+    LostData,
     Mount,
     PackagedFile,
     PackageUpdates,
@@ -70,6 +71,7 @@ class FakeView:
         self.image_table: dict[str, Image] = {}
         self.container_table: dict[str, Container] = {}
         self.damaged: list[DamagedImage] = []
+        self.lost_data: tuple[LostData, ...] = ()
         self.mount_table: list[Mount] = [Mount("/dev/vda1", "/", "ext4", ("rw",))]
         self.link_table: dict[str, Link] = {
             "lo": Link("lo", "loopback", addresses=("127.0.0.1/8",)),
@@ -264,6 +266,10 @@ class FakeView:
     def damaged_images(self) -> tuple[DamagedImage, ...]:
         self._reach()
         return tuple(self.damaged)
+
+    def lost_runtime_data(self) -> tuple[LostData, ...]:
+        self._reach()
+        return self.lost_data
 
     def leaked_addresses(self, directory: str) -> tuple[str, ...]:
         owners = {name: self.read(f"{directory}/{name}") or b"" for name in self.listdir(directory)}
