@@ -64,7 +64,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     verdict, ready = _examine(host, facts)
     (own,) = verdict.evidence.read
     wanted, revived = init_settings.resolve(options, host, facts, ready, emit), 0
-    if ready is None and own.past is Past.SERVED:
+    if (ready is None or verdict.keys.wrong) and own.past is Past.SERVED:
         revival = local_revival.revive(options, wanted, verdict, host, facts, emit)
         if revival is None:
             return _previewed(wanted)

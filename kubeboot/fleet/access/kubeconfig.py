@@ -17,6 +17,7 @@ from kubeboot.components.cluster import drill_machine, identity, succession
 from kubeboot.config import yaml_mistakes
 from kubeboot.fleet.access import admin_api, api_address, connect, login
 from kubeboot.fleet.access.api_address import AdminAccess
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import MergeOptions
 from kubeboot.host.local import LocalView
 from kubeboot.inventory.model import Inventory
@@ -209,13 +210,23 @@ def read_access(options: MergeOptions, opener: login.OpenHost, warn: Callable[[s
     return access
 
 
+def _with_valid_keys(machines: Sequence[ConnectedMachine]) -> Sequence[ConnectedMachine]:
+    """Leave out a machine that was rolled back to a retired CA, if the kubeconfigs show different ones."""
+    configs = (kubeconfig.decode_or_none(each.host.read(ADMIN_CONF)) for each in machines)
+    if len({each.authority for each in configs if each}) < 2:
+        return machines
+    from kubeboot.actions.state import own_keys
+
+    return [each for each in machines if own_keys.has_valid_authorities(each.view())] or machines
+
+
 def fetch(
     inventory: Inventory, opener: login.OpenHost, *, server: str | None = None, warn: Callable[[str], None]
 ) -> AdminAccess:
     """Read admin.conf from the first control plane that has it, and choose a server that works from here."""
     with connect.connect_all(inventory.with_role("control_plane"), lambda event: None, opener) as connected:
         admin_api.require_one_cluster(connected.machines)
-        for reached in connected.machines:
+        for reached in _with_valid_keys(connected.machines):
             for path in (ADMIN_CONF, drill_machine.KUBECONFIG):
                 if (data := reached.host.read(path)) is not None:
                     stored, cluster_id = _decode(data, path), identity.read(reached.host)

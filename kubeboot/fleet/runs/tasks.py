@@ -11,6 +11,7 @@ from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import endpoint_network, existing_settings, preflight
 from kubeboot.components.cluster import identity
+from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import etcd_access, existing_cluster
 from kubeboot.config.node import NodeSettings, Role
@@ -349,7 +350,7 @@ def _own_member(machine: ConnectedMachine) -> ClusterAccess | None:
     """Return access to a machine's existing etcd member, after an interrupted run or an address change."""
     member = local_member.find_member(machine.host)
     shared = cluster_access.read_shared_files(machine.host) if member else {}
-    if member is None or not {"etcd/ca.crt", "etcd/ca.key"} <= shared.keys():
+    if member is None or not shared_certs.is_pair(*(shared.get(f"etcd/ca.{x}", b"") for x in ("crt", "key"))):
         return None
     hosts = (addresses.loopback(member.address),)
     return ClusterAccess(etcd=cluster_access.connect_etcd(shared, hosts, dialler=machine.host.dial))
