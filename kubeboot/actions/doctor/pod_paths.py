@@ -45,7 +45,7 @@ def links(context: DoctorContext) -> Iterable[Finding]:
         key = f"net/ipv4/conf/{name}/forwarding"
         if name != backend.ipv6.name and (host.read(f"/proc/sys/{key}") or b"").strip() == b"0":
             message = f"forwarding is off for {name}, so the packets that arrive there are not routed"
-            hint = f"sudo sysctl -w {key}=1 (also correct /etc/sysctl.d or the network configuration)"
+            hint = f"if /etc/sysctl.d or networkd sets this, correct it; then: sudo sysctl -w {key}=1"
             yield Finding(f"Forwarding-{name}", message, hint)
 
 
