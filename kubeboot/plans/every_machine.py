@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 from kubeboot.artifacts.api import Source
 from kubeboot.components.network import (
     docker_forwarding,
@@ -13,7 +15,7 @@ from kubeboot.components.network import (
     restricted_ports,
 )
 from kubeboot.components.node import kernel, user_data_protection
-from kubeboot.components.runtime import containerd, crictl
+from kubeboot.components.runtime import containerd, crictl, lost_data
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
@@ -40,11 +42,23 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
         *docker_forwarding.steps(spec, node),
         *containerd.registry_steps(spec, node),
         *crictl.steps(node, catalog, source),
-        *images,
-        *(() if node.cri_socket else (artifacts.unpack_step(node.name),)),
+        *(images if node.cri_socket else _with_repairs(images, node)),
         *network_policies.machine_steps(spec, node),
         *policy_gate.steps(spec, node),
         *packet_rules.steps(spec, node),
         *restricted_ports.steps(spec, node),
         *user_data_protection.machine_steps(spec, node),
     )
+
+
+def _with_repairs(images: tuple[Step, ...], node: NodeSettings) -> tuple[Step, ...]:
+    """Add the repairs of containerd's data. Only its own containerd is kubeboot's to restart."""
+    steps = (*images, artifacts.unpack_step(node.name))
+    if node.keeps_containerd:
+        return steps
+    first = (containerd.LOOK, steps[-1].id)
+    ordered = (
+        dataclasses.replace(step, requires=step.requires | {lost_data.STEP}) if step.id in first else step
+        for step in steps
+    )
+    return (lost_data.step(node.name), *ordered)

@@ -72,6 +72,8 @@ def _after(step: Step) -> set[str]:
     first = {READ_FIRST[step.id]} if step.id in READ_FIRST else set()
     if step.id == KUBELET:
         return first | BEFORE_PODS
+    if step.id == "kubelet/enabled":
+        return {"runtime/data"}  # That repair restarts the kubelet.
     return first | {KUBELET} if step.id in HOUSEKEEPING else first
 
 

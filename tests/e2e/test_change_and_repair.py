@@ -14,7 +14,7 @@ import pytest
 from kubeboot.components.load_balancer import haproxy
 from tests.e2e.support.adoption import write_config
 from tests.e2e.support.balancers import server_of
-from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill
 from tests.e2e.support.ip_families import DUAL_STACK, check_network
 from tests.e2e.support.kube import await_spread_dns, kubectl, nodes
 from tests.e2e.support.moving import Site
@@ -44,6 +44,14 @@ mkdir -p {NEW_ROOT} && mv /var/lib/containerd/* {NEW_ROOT}
 sed -i 's|^version = 3|&\\nroot = "{NEW_ROOT}"|' {CONFIG}
 systemctl start containerd kubelet
 timeout 120 sh -c 'until pgrep -x kube-proxy && pgrep -x flanneld; do sleep 1; done'
+"""
+OVERLAY = "io.containerd.snapshotter.v1.overlayfs"
+LOSE = """
+systemctl stop kubelet
+for task in $(ctr -n k8s.io tasks ls -q); do ctr -n k8s.io tasks rm -f "$task" || true; done
+systemctl stop containerd
+cd "$1" && shift && rm -r "$@"
+systemctl start containerd kubelet
 """
 
 
@@ -158,6 +166,22 @@ def test_containerds_moved_root_is_refused_until_it_is_in_a_drop_in(site: Site) 
     assert NEW_ROOT in kept_copy(worker, site.kubeboot("up").err, "config.toml")
     await_health(worker)
     assert len(worker.run("pidof", "kube-proxy").out.split()) == 1
+
+
+def test_init_repairs_containerds_lost_layers(cp: Machine) -> None:
+    cp.run("sh", "-c", LOSE, "sh", "/var/lib/containerd", f"{OVERLAY}/snapshots")
+    found = ill(cp)
+    assert "RuntimeData" in found[0] and f"{OVERLAY}/snapshots" in found[0]
+    assert not [line for line in found if "[ERROR Etcd]" in line]
+    cp.run("kubeboot", "init")
+    await_health(cp)
+
+
+def test_up_repairs_containerds_lost_images_in_a_moved_root(site: Site) -> None:
+    worker = site["worker-1"]
+    worker.run("sh", "-c", LOSE, "sh", NEW_ROOT, f"{OVERLAY}/metadata.db", "io.containerd.content.v1.content")
+    site.kubeboot("up")
+    await_health(worker)
 
 
 def test_up_adds_a_control_plane_to_haproxy_without_the_timer(site: Site, cp: Machine) -> None:

@@ -320,6 +320,10 @@ class FakeHost(FakeView):
                 if container.pod == self.container_table[id].pod:
                     self.container_table[key] = dataclasses.replace(container, pid=0)
 
+    def forget_lost_runtime_data(self) -> None:
+        with self._change("forget_lost_runtime_data", ""):
+            self.lost_data = tuple(each for each in self.lost_data if each.is_database)
+
     def remove_snapshot(self, key: str) -> None:
         with self._change("remove_snapshot", key):
             self.damaged = [image for image in self.damaged if image.snapshot != key]

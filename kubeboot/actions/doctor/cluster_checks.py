@@ -317,6 +317,7 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     packet_filters.restricted_ports, packet_filters.bypassed_tables, packet_sockets.packet_sockets,
     packets.full_size_packets, network.free_addresses, resolver.external_names, resolver.stale_name_servers,
     stale_inputs.changed_files, stale_inputs.changed_memory, mixed_clusters.backend_clusters,
+    crashes.lost_data,
     crashes.own_pods, dropped_packets.dropped_packets, pod_paths.links, pod_paths.routes,
     hung_programs.hung_programs, registrations.unannounced_nodes, peers.routes_to_dns,
     protections.machine_lock, protections.cluster_rights, network_agent.network_agent,

@@ -10,6 +10,8 @@ from collections.abc import Iterable, Iterator
 from kubeboot import unknown
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.etcd import damaged_data
+from kubeboot.components.runtime import lost_data as runtime_data
+from kubeboot.config import containerd, versions
 from kubeboot.engine import diagnosis, known_causes
 from kubeboot.engine.diagnosis import LikelyCause, LogLine
 from kubeboot.host import last_words, pod_logs
@@ -17,6 +19,7 @@ from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiAccessDenied, Object
 from kubeboot.kube.clients.client import READYZ_TIMEOUT, Client
 from kubeboot.kube.clients.pod_exec import Container
+from kubeboot.kube.objects import object_status
 from kubeboot.preflight.model import Finding
 
 _PROBED = {"Etcd": "etcd", "APIServer": "kube-apiserver", "LoadBalancer": "haproxy"}
@@ -24,12 +27,15 @@ _PROBED = {"Etcd": "etcd", "APIServer": "kube-apiserver", "LoadBalancer": "hapro
 _UNITS = {"Unit-containerd": "containerd", "Unit-kubelet": "kubelet"}
 _LAST_LINES = 10
 _LONGEST_BACK_OFF = 360.0
+_RETRIED = 90.0
+"""Seconds within which the kubelet tries again to start a pod."""
+_JOURNALS = "its container does not run, so see `journalctl -u kubelet -u containerd -n 200`"
 _REMOTE_PODS = 3
 """The number of pods on other Nodes whose logs are fetched."""
 
 
 def with_causes(context: DoctorContext, findings: Iterable[Finding]) -> Iterator[Finding]:
-    """Yield the findings, with a cause and its fix wherever a pod's last words show one."""
+    """Yield the findings, with a cause and its fix wherever a pod's last words or the kubelet show one."""
     ready = {node.name for node in context.status.nodes if node.ready} - {context.name}
     pods = [pod for pod in context.status.unready_pods if not pod.starting]
     remote = [pod for pod in pods if pod.node in ready][:_REMOTE_PODS]
@@ -44,7 +50,38 @@ def with_causes(context: DoctorContext, findings: Iterable[Finding]) -> Iterator
 
     for finding in findings:
         found = unknown.attempt(functools.partial(cause_of, finding.name))
-        yield _explained(finding, found) if isinstance(found, LikelyCause) else finding
+        if isinstance(found, LikelyCause):
+            yield _explained(context, finding, found)
+        elif (
+            finding.name in _PROBED
+            and unknown.attempt(functools.partial(_is_silent, context, finding)) is True
+        ):
+            message = f"{finding.message}; no container of it runs, and its pod's log is old or missing"
+            yield dataclasses.replace(finding, message=message, hint=_JOURNALS)
+        else:
+            yield finding
+
+
+def _is_silent(context: DoctorContext, finding: Finding) -> bool:
+    """Return whether a hint points to the log of a static pod that has not run lately."""
+    program = _PROBED[finding.name]
+    if pod_logs.DIRECTORY not in finding.hint or _runs(context, program):
+        return False
+    return not any(_local_log(context, f"{program}-{context.name}", program))
+
+
+def _runs(context: DoctorContext, program: str) -> bool:
+    return any(process.name == program for process in context.host.processes())
+
+
+def lost_data(context: DoctorContext) -> Iterable[Finding]:
+    """Report missing or damaged data of containerd. kubeboot repairs only its own containerd."""
+    if context.host.facts().uid == 0 and (lost := context.host.lost_runtime_data()):
+        is_kept = versions.parse(context.host.facts().kept_containerd) is not None
+        hint = f"{context.rerun_command}: this imports and unpacks the cluster's images again"
+        if any(each.is_database for each in lost) or is_kept:
+            hint = f"{containerd.set_aside_hint(lost[0].root)}, and then {hint}"
+        yield Finding("RuntimeData", runtime_data.describe(lost), hint)
 
 
 def own_pods(context: DoctorContext) -> Iterable[Finding]:
@@ -55,19 +92,33 @@ def own_pods(context: DoctorContext) -> Iterable[Finding]:
         with contextlib.suppress(ApiAccessDenied):  # A kubelet may not read a pod that was deleted.
             if namespace in SYSTEM_NAMESPACES and (found := _cause_of_pod(context, namespace, name)):
                 message = f"{namespace}/{name} on {context.name} is not ready"
-                yield _explained(Finding(f"Pod-{name}", message, ""), found)
+                yield _explained(context, Finding(f"Pod-{name}", message, ""), found)
 
 
-def _explained(finding: Finding, found: LikelyCause) -> Finding:
-    evidence = f"{found.line.source}: {found.line.text.strip()[:200]}"
+def _explained(context: DoctorContext, finding: Finding, found: LikelyCause) -> Finding:
+    evidence = f"{found.line.source}: {found.line.excerpt(200)}"
     message = f"{finding.message}; likely cause: {found.cause.meaning} ({evidence})"
-    return dataclasses.replace(finding, message=message, hint=found.cause.fix)
+    hint = found.cause.fix.replace(known_causes.RERUN, context.rerun_command)
+    return dataclasses.replace(finding, message=message, hint=hint)
 
 
 def _cause_of_static_pod(context: DoctorContext, program: str) -> LikelyCause | None:
-    if any(process.name == program for process in context.host.processes()):
+    if _runs(context, program):
         return None
-    return _local_cause(context, _local_log(context, f"{program}-{context.name}", program))
+    pod = f"{program}-{context.name}"
+    return _cause_of_local_pod(context, f"kube-system/{pod}", _local_log(context, pod, program))
+
+
+def _cause_of_local_pod(context: DoctorContext, pod: str, own: Iterable[LogLine]) -> LikelyCause | None:
+    """If the kubelet cannot start a container, its message is the cause, and what the pod has said is old."""
+    failure = pod_logs.start_failures(pod_logs.read_kubelet_journal(context.host, _RETRIED)).get(pod)
+    if failure is None:
+        return _local_cause(context, own)
+    line = LogLine("kubelet", failure.line)
+    if not failure.is_current:
+        return _local_cause(context, own) or _local_cause(context, [line])
+    unknown_cause = known_causes.cause("", "", "the kubelet cannot start its container", _JOURNALS)
+    return _local_cause(context, [line]) or LikelyCause(unknown_cause, line)
 
 
 def _cause_of_unit(context: DoctorContext, program: str) -> LikelyCause | None:
@@ -98,7 +149,9 @@ def _cause_of_pod(context: DoctorContext, namespace: str, name: str) -> LikelyCa
     ):
         return None
     if pod["spec"].get("nodeName") == context.name:
-        return _local_cause(context, _evidence(context, pod))
+        if object_status.is_ready(pod):
+            return None
+        return _cause_of_local_pod(context, f"{namespace}/{name}", _evidence(context, pod))
     found = diagnosis.find_cause(_evidence(context, pod))
     return found if found and found.cause.is_still_true is None else None
 
