@@ -145,6 +145,12 @@ def database(values: Iterable[tuple[str, bytes]]) -> tuple[bytes, bytes]:
     return data, hashlib.sha256(data).digest()
 
 
+def database_without_members() -> bytes:
+    """Return the database of a member that has not applied the first entries of its log yet."""
+    buckets = [(name, struct.pack("<QQ", 3, 0)) for name in (b"key", b"members", b"members_removed", b"meta")]
+    return database(())[0][: 2 * _PAGE] + _leaf(buckets) + _leaf([])
+
+
 def _leaf(entries: list[tuple[bytes, bytes]]) -> bytes:
     index, content = b"", b""
     for key, value in entries:

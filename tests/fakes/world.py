@@ -197,6 +197,7 @@ class World:
         )
         if directory and self.signer is None:
             self._leave(f"{directory[1]}/{LOG}", data=log_of(self._member_id()))
+            self._leave(f"{directory[1]}/member/snap/db", data=_empty_database())
 
     def _member_id(self) -> int:
         return int(member(1).id)
@@ -361,6 +362,13 @@ class World:
             if path not in self.host.files:
                 self.host._parents(path)
                 self.host.files[path] = File(data)
+
+
+@functools.cache
+def _empty_database() -> bytes:
+    from tests.fakes.backups import database_without_members  # That module imports this one.
+
+    return database_without_members()
 
 
 @functools.cache
