@@ -229,7 +229,7 @@
       EtcdSnapshot: The last scheduled snapshot, or its copy, failed.
       EtcdSnapshotAge: The newest snapshot is too old for its schedule.
       BackupKeys: The cluster's keys have no scheduled [backup](backup.md), and snapshots alone cannot restore it.
-      UnfinishedRepair: A restore or an etcd recovery was interrupted, and must be repeated.
+      UnfinishedRepair: A restore or an etcd recovery was interrupted, and must be finished or abandoned.
     Nodes, system pods and addons:
       NodeReady-…: This Node is not Ready.
       Cordoned-…: This Node is cordoned, so it gets no new pods.

@@ -106,7 +106,7 @@ class AddLearner(Step):
     address: str
     data_dir: str
     damage: Damage | None = None
-    """What the run has already found. The step itself examines only a member that does not run."""
+    """What the run has already found. The step itself examines only a member that fails to start."""
 
     def check(self, view: View, values: Values) -> Check:
         members = view.etcd.members()
@@ -130,7 +130,7 @@ class AddLearner(Step):
         return _correction(member, self._peer_url) if has_moved else Ok()
 
     def _check_new(self, host: HostView, members: Iterable[Member]) -> Check:
-        if host.stat(f"{self.data_dir}/member") and self._has_data(host) and not self._find_damage(host):
+        if host.stat(f"{self.data_dir}/member") and not self._find_damage(host):
             return Blocked(
                 f"{self.data_dir} holds the data of a member that was removed from etcd",
                 hint=f"run `{set_aside.COMMAND}` on {self.on}, and then run the same command again",
@@ -157,7 +157,7 @@ class AddLearner(Step):
         member_id = local_member.read_member_id(host, self.data_dir)
         if member_id and self.damage and self.damage.member_id == member_id:
             return self.damage
-        if member_id and member_damage.is_running(host):
+        if member_id and not member_damage.keeps_failing(host):
             return None
         return member_damage.find(host, self.data_dir)
 

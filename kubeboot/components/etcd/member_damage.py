@@ -62,13 +62,15 @@ def find(host: HostView, data_dir: str) -> Damage | None:
 
 
 def find_reported(host: HostView, member_id: str) -> Damage | None:
-    """Return the damage with which a member keeps crashing, although the heads of its files are intact.
+    """Return the damage with which a member keeps crashing, although the heads of its files are intact."""
+    return from_log(_read_last_words(host), member_id) if keeps_failing(host) else None
 
-    While no kubelet tries again, the log may be about data that has been exchanged since.
-    """
-    if is_running(host) or host.unit(restarts.KUBELET_UNIT).active != "active":
-        return None
-    return from_log(_read_last_words(host), member_id)
+
+def keeps_failing(host: HostView) -> bool:
+    """Return whether the kubelet tries in vain to start etcd. Otherwise the log may be about former data."""
+    if is_running(host) or host.stat(local_member.manifest_path(local_member.ETCD)) is None:
+        return False
+    return host.unit(restarts.KUBELET_UNIT).active == "active"
 
 
 def _read_last_words(host: HostView) -> str:

@@ -6,6 +6,7 @@ The logs in golden/crashes are from real programs, which were started on damaged
 from __future__ import annotations
 
 import dataclasses
+import re
 import time
 from pathlib import Path
 from unittest import mock
@@ -14,7 +15,7 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.doctor import crashes
-from kubeboot.components.etcd import member_wait
+from kubeboot.components.etcd import member_damage, member_wait
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.spec import Snapshots
 from kubeboot.engine import execute
@@ -60,7 +61,10 @@ def test_damaged_etcd_data_is_named_with_the_command_for_the_number_of_members(l
     alone, among = examine(crashed(log), "Etcd"), examine(crashed(log, 3), "Etcd")
     assert "etcd's data is damaged" in alone.message
     assert SNAPSHOT in alone.hint and "3h old" in alone.hint and "reset" not in alone.hint
-    assert "kubeboot reset" in among.hint and "restore" not in among.hint
+    assert "`kubeboot up`" in among.hint and not re.search("reset|restore", among.hint)
+    assert member_damage.from_log(
+        "\n".join(last_words.of(log.read_text().splitlines(), member_damage.LINES)), "1"
+    )
 
 
 @every("log", [log for log in LOGS if log.name.startswith("containerd")], ids=lambda log: log.stem)
