@@ -100,7 +100,8 @@ def generate(seed: int) -> Case:
     damage: dict[str, Harm] = {}
     for name in chosen:
         options = _list_harm(lived(shape, history)[name])
-        if name in members(shape) and len(members(shape)) > 2 and Harm(ROLLED_BACK) not in damage.values():
+        is_one_of_three = name in members(shape) and len({*members(shape)} - case.dropped) > 2
+        if is_one_of_three and Harm(ROLLED_BACK) not in damage.values():
             options += [[Harm(ROLLED_BACK)]] * (4 if history.kind == "rotation" else 2)
         same = [each for each in damage.values() if not is_mixed and any(each in kind for kind in options)]
         damage[name] = same[0] if same else choose.choice(choose.choice(options))
@@ -228,7 +229,7 @@ def _change_files(machine: Machine, harm: Harm, case: Case) -> None:
     if harm.kind == REMOVED:
         is_directory = machine.stat(harm.path).kind == "dir"
         machine.remove_tree(harm.path) if is_directory else machine.remove(harm.path)
-    for path in SHARED[harm.path] if harm.kind == FOREIGN else ():
+    for path in machine.files.keys() & SHARED[harm.path] if harm.kind == FOREIGN else ():
         machine.files[path] = _stranger(case.shape)[machine.name].files[path]
     if change := _CONTENTS.get(harm.kind):
         data = change(machine.read(harm.path))

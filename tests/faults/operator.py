@@ -14,7 +14,7 @@ from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import Cluster, Report
 from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.entries import File
-from tests.faults.damage import OFF, PKI, SHARED, SNAPSHOT, Case, members
+from tests.faults.damage import OFF, SHARED, SNAPSHOT, Case, members
 from tests.faults.writer import Writer, quorums
 
 Problem = dict[str, Any]
@@ -130,7 +130,7 @@ class Operator:
             self._flags += f" {flag}"
             yield self._note(flag)
         for name in _names(rf"copy [^`;]* back to {_NAMES}", hint):
-            for path in dict.fromkeys(re.findall(rf"{PKI}/[\w./-]+\w", problem["message"] + hint)):
+            for path in dict.fromkeys(re.findall(r"/etc/kubernetes/[\w./-]+\w", problem["message"] + hint)):
                 self.cluster[name].write(path, self.backup[name].content(path), 0o600)
             if "needs a reboot" in hint:
                 self.cluster[name].power_off()
