@@ -264,19 +264,22 @@ def connect_etcd(
 
 def lazy_api(
     host: HostView,
-    paths: Iterable[str],
+    paths: tuple[str, ...],
     server: str | None = None,
     dialler: http.Dialler = http.dial_directly,
     closed_by: contextlib.ExitStack | None = None,
 ) -> LazyApi:
     """Return an API client that uses the first of these kubeconfigs that exists at its first request.
 
-    If super-admin.conf is among them and does not exist, an equivalent is created in memory.
+    If super-admin.conf is among them and does not exist, an equivalent is created in memory. A damaged
+    kubeconfig then counts as missing, so that the run can write it again.
     """
 
     def connect() -> Api | None:
         for path in paths:
             data = host.read(path)
+            if _SUPER_ADMIN.path in paths and _is_damaged(data):
+                data = None
             if data is None and path == _SUPER_ADMIN.path:
                 data = _temporary_super_admin(host)
             if data is not None:
@@ -286,6 +289,14 @@ def lazy_api(
         return None
 
     return LazyApi(connect)
+
+
+def _is_damaged(data: bytes | None) -> bool:
+    """A kubeconfig that was cut may still parse, and would then make anonymous requests."""
+    config = pki_kubeconfig.decode_or_none(data)
+    return config is None or not (
+        config.token or config.token_file or config.key_file or b"-----END " in config.key
+    )
 
 
 def first_usable(apis: Iterable[A]) -> A | unknown.Unknown:

@@ -31,11 +31,13 @@ class Kubelet(Program):
         program = self.machine.content(self.command[0])
         if not program:
             raise Crash(f"{self.command[0]} does not exist")
+        if len(program.split()) < 2:
+            raise Crash("exec format error")
         self.version = program.decode().split()[1]
         self.client = (
             read_kubeconfig(self.machine, self.flags["kubeconfig"]) if "kubeconfig" in self.flags else None
         )
-        if self.client and not self.client.certificate:
+        if self.client and b"-----END CERT" not in (self.client.certificate or b""):
             raise Crash("there is no client certificate")
         self.node = (
             trust.common_name(self.client.certificate).removeprefix("system:node:") if self.client else ""

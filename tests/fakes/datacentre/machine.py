@@ -441,7 +441,7 @@ class Machine(FakeHost):
         return owner is not None and not owner.unreachable
 
     def facts(self) -> Facts:
-        pem = self.content(certificate.CURRENT_LINK).decode().partition("CERTIFICATE-----")[2]
+        pem = self.content(certificate.CURRENT_LINK).decode("latin-1").partition("CERTIFICATE-----")[2]
         virtual = (
             f"{each.address}/32"
             for each in self.running(Keepalived)
