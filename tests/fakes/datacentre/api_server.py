@@ -21,7 +21,7 @@ from tests.fakes import managed_fields
 from tests.fakes.api import copied, merge
 from tests.fakes.datacentre import addon_programs, admission, clock, pods, trust, verify_pods, watches
 from tests.fakes.datacentre.admission import Status
-from tests.fakes.datacentre.programs import Program, Request, answer, parsed
+from tests.fakes.datacentre.programs import Crash, Program, Request, answer, parsed
 from tests.fakes.datacentre.store import Entry, Key, Store, name_of, plural
 
 _PATH = re.compile(r"/(?:api/(v1)|apis/([^/]+/[^/]+))(?:/namespaces/([^/]+)(?=/))?/?([^/]*)/?([^/]*)/?(.*)")
@@ -37,7 +37,10 @@ class ApiServer(Program):
         address = self.flags.get("bind-address", "")
         self.listens = {("" if address == "0.0.0.0" else address, int(self.flags.get("secure-port", 6443)))}  # noqa: S104
         self.etcd = [Endpoint(url, *map(self.file, etcd)) for url in self.flags["etcd-servers"].split(",")]
-        self.keys = encryption_keys(self.file("encryption-provider-config"))
+        try:
+            self.keys = encryption_keys(self.file("encryption-provider-config"))
+        except (AttributeError, LookupError, TypeError):
+            raise Crash("error while parsing the encryption provider configuration") from None
         public = pem.public_keys(self.file("service-account-key-file"))
         self.key_ids = [tokens.encode(hashlib.sha256(pem.spki(key)).digest()) for key in public]
         self.cached_from = (0, 0)
