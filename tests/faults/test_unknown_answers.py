@@ -6,6 +6,7 @@ import math
 
 import pytest
 
+from kubeboot.components.etcd import live_member
 from tests.fakes.datacentre import faults
 from tests.fakes.datacentre.clusters import at, created
 from tests.fakes.datacentre.earlier import V1_4, revived
@@ -28,13 +29,23 @@ def test_a_healthy_cluster_does_not_depend_on_the_files_of_its_members() -> None
     assert len(plan.database_reads) == 3 and max(plan.database_reads.values()) < 40
 
 
+def test_a_member_is_asked_although_its_client_key_is_truncated(monkeypatch: pytest.MonkeyPatch) -> None:
+    answers, ask = [], live_member.ask
+    monkeypatch.setattr(live_member, "ask", lambda *given: answers.append(found := ask(*given)) or found)
+    cluster = created(HA)
+    cluster["cp-2"].write(CLIENT_KEY, cluster["cp-2"].read(CLIENT_KEY)[:100])
+    with faults.injected(Plan(torn_reads=math.inf)) as plan:
+        cluster.run("status")
+    assert plan.database_reads["cp-2"] and answers and all(answers)
+
+
 @pytest.mark.parametrize(
     ("reads", "has_api"),
     [(math.inf, True), (2, False), long(math.inf, False), long(1, True), long(2, True), long(5, False)],
 )
 @pytest.mark.parametrize("is_earlier", [False, long(True)])
 def test_dropped_members_stay_down_while_the_survivor_rewrites_its_file(
-    reads: float, has_api: bool, is_earlier: bool
+    reads: float, has_api: bool, is_earlier: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They would accept writes as a second cluster whenever the survivor is away."""
     centre = (revived(V1_4) if is_earlier else created(HA)).centre
@@ -47,7 +58,7 @@ def test_dropped_members_stay_down_while_the_survivor_rewrites_its_file(
     centre.run("etcd recover --yes", on="cp-2").require_success()
     centre["cp-2"].remove(API_SERVER)
     if not has_api:
-        centre["cp-2"].remove(CLIENT_KEY)
+        monkeypatch.setattr(live_member, "connect", lambda _: None)
     centre.wait()
     with faults.injected(Plan(torn_reads=reads)):
         result = centre.run(f"up --config {config}")

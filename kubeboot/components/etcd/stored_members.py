@@ -7,6 +7,7 @@ The data is read, or it is damaged, or it is unknown. In the last case, the func
 from __future__ import annotations
 
 import dataclasses
+import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
@@ -85,12 +86,17 @@ def read_version(host: HostView, data_dir: str) -> str:
     """Return the version of a member's data, such as `3.6.0`. It is empty if that is missing or damaged."""
     path = local_member.database_path(data_dir)
     batch_reads.prefetch(host, *live_member.first_reads(host), *live_database.first_reads(host, path))
-    if version := live_member.ask(live_member.connect(host), MemberClient.cluster_version):
+    client = live_member.connect(host)
+    if version := live_member.ask(client, MemberClient.cluster_version):
         return version
     try:
         return live_database.read(host, path, etcd_snapshot.read_cluster_version) or ""
     except InvalidDatabase:
         return ""
+    except Unsettled:
+        if version := live_member.ask(client, MemberClient.cluster_version, lambda: True):
+            return version
+        raise
 
 
 def with_removed(data: StoredMembers, others: Iterable[StoredMembers]) -> StoredMembers | None:
@@ -121,23 +127,26 @@ def _read(host: HostView, data_dir: str) -> StoredMembers | None:
     if not (ids := local_member.read_ids(host, data_dir)).member:
         with read_only.afresh():
             ids = local_member.read_ids(host, data_dir)
+    is_read = threading.Event()
     if client := live_member.connect(host):
         with ThreadPoolExecutor(1, thread_name_prefix="member") as pool:
-            stored = _combine(host, path, ids, pool.submit(_ask, client, ids).result)
+            stored = _combine(host, path, ids, pool.submit(_ask, client, ids, is_read).result, is_read)
     else:
-        stored = _combine(host, path, ids, lambda: None)
+        stored = _combine(host, path, ids, lambda: None, is_read)
     if ids.member:
         return stored
     return dataclasses.replace(stored, damage=stored.damage or f"{logs[-1]} is not a write-ahead log of etcd")
 
 
-def _ask(client: MemberClient, ids: Ids) -> Answer | None:
+def _ask(client: MemberClient, ids: Ids, is_read: threading.Event) -> Answer | None:
     """A process whose files were exchanged says nothing about the new ones."""
-    answer = live_member.ask(client, live_member.read_state)
+    answer = live_member.ask(client, live_member.read_state, lambda: not is_read.is_set())
     return answer if answer and answer.members and answer.ids == ids else None
 
 
-def _combine(host: HostView, path: str, ids: Ids, ask: Callable[[], Answer | None]) -> StoredMembers:
+def _combine(
+    host: HostView, path: str, ids: Ids, ask: Callable[[], Answer | None], is_read: threading.Event
+) -> StoredMembers:
     """Prefer the member's answer. The file adds the removed members, and shows damage.
 
     Those change only together with the members, so any state of the file with the same members will do.
@@ -155,6 +164,7 @@ def _combine(host: HostView, path: str, ids: Ids, ask: Callable[[], Answer | Non
         if ask() is None:
             raise
         known, damage = None, ""
+    is_read.set()
     if (answer := ask()) is None:
         return StoredMembers(*ids, known or Membership(), damage=damage)
     removed = known.removed if known and is_confirmed(known) else None

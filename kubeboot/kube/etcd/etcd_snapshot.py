@@ -140,16 +140,15 @@ def read_unchanged(
                 result: T | InvalidDatabase = parse(file, path)
             except InvalidDatabase as error:
                 result = error
-        if not isinstance(result, InvalidDatabase) and is_confirmed(result):
-            return result
-        if not _is_unchanged(before, read_start):
-            continue
+        is_unchanged = _is_unchanged(before, read_start)
         if not isinstance(result, InvalidDatabase):
-            return result
-        if damage == (before, str(result)):
-            raise result
-        damage = before, str(result)
-        retries.CLOCK.pause(_SECOND_LOOK, threading.Event())
+            if is_unchanged or is_confirmed(result):
+                return result
+        elif is_unchanged:
+            if damage == (before, str(result)):
+                raise result
+            damage = before, str(result)
+            retries.CLOCK.pause(_SECOND_LOOK, threading.Event())
     raise Unsettled(path)
 
 

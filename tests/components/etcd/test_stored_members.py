@@ -6,11 +6,13 @@ import io
 import itertools
 import random
 from collections.abc import Callable
+from unittest import mock
 
 import pytest
 
 from kubeboot.components.etcd import live_member, stored_members
 from kubeboot.components.etcd.stored_members import StoredMembers
+from kubeboot.kube.clients.api import ApiTimeout
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.etcd.etcd_log import Ids
@@ -97,6 +99,15 @@ def test_a_running_member_answers_for_its_file(
     stored = stored_members.read(machine(lambda: commits), DATA)
     known = Membership(50, members_of(IDS), REMOVED if knows_removed else frozenset())
     assert stored == StoredMembers("1", "7", known, 40, is_live=True, knows_removed=knows_removed)
+
+
+@pytest.mark.parametrize(("is_needed", "timeouts", "asked"), [(False, 9, 1), (True, 2, 3), (True, 9, 3)])
+def test_a_slow_member_is_asked_again_only_if_that_is_needed(
+    is_needed: bool, timeouts: int, asked: int
+) -> None:
+    question = mock.Mock(side_effect=[*timeouts * [ApiTimeout("slow")], "answer"])
+    answer = live_member.ask(mock.Mock(), question, lambda: is_needed)
+    assert (answer, question.call_count) == ("answer" if timeouts < asked else None, asked)
 
 
 def test_a_member_with_other_ids_does_not_answer_for_the_file(monkeypatch: pytest.MonkeyPatch) -> None:
