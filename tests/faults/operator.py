@@ -52,7 +52,8 @@ class Operator:
         if report.code == KILLED:
             return
         failed = [each for each in report.last.get("hosts", ()) if each["state"] in ("failed", "unreachable")]
-        problems = {each.get("hint"): each for each in failed or [report.last]}
+        skipped = [each for each in report.last.get("hosts", ()) if each["state"] == "skipped"]
+        problems = {each.get("hint"): each for each in failed or skipped or [report.last]}
         actions = [action for each in problems.values() for action in self._follow(each)]
         assert actions, "no hint can be followed"
 

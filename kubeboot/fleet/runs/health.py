@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
+import shlex
 from collections.abc import Container, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from types import MappingProxyType
@@ -12,6 +13,7 @@ from types import MappingProxyType
 from kubeboot import errors, retries, waiting
 from kubeboot.actions.machine import affiliation
 from kubeboot.actions.machine.run_plan import run_plan, without_frame
+from kubeboot.actions.state.verdict import Verdict
 from kubeboot.components.cluster import foreign_cluster, identity
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.network import other_pod_network
@@ -24,6 +26,7 @@ from kubeboot.fleet.discovery.machine_state import read_control_plane
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.purpose import UPGRADE
 from kubeboot.fleet.runs.request import Request
+from kubeboot.fleet.runs.results import TRY_AGAIN
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.host import batch_reads
 from kubeboot.kube.clients.api import ApiError, NoApi
@@ -76,6 +79,23 @@ def wait_until_healthy(
     for each in problems[:1]:
         run.results.note_unhealthy(errors.Symptom(each.symptom, (each.machine,) if each.machine else ()))
     return result.state
+
+
+def advise(verdict: Verdict) -> str:
+    """Return the hint for a cluster that has stayed unhealthy. A change cannot end with a lost member."""
+    absent = [
+        each
+        for each in verdict.lineage.known.voters
+        if not any(m.is_listed_as(each) for m in verdict.holders)
+    ]
+    if not (absent and verdict.is_majority([each.name for each in verdict.lineage.current])):
+        return TRY_AGAIN
+    name, place = shlex.quote(absent[0].label), verdict.lineage.current[0]
+    command = f"etcd remove {name}" if place.role == "etcd" else f"node remove {name} --force"
+    return (
+        f"bring back {name}; if that is impossible, run `sudo kubeboot {command}` on {place.name}, and take "
+        f"{name} out of the inventory; then run the same command again"
+    )
 
 
 def find_problem(run: FleetRun, cluster: Cluster) -> str | None:

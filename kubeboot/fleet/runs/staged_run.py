@@ -340,7 +340,7 @@ class StagedRun:
         if self._run.runner.stop.is_set():
             raise RunStopped("the run was interrupted")
         if problem is not None:
-            raise RunStopped(f"the cluster is not healthy: {problem}")
+            raise RunStopped(f"the cluster is not healthy: {problem}", health.advise(self._run.verdict))
 
     def _stop_at_failure(self) -> None:
         failed = [name for name in self._tasks if not self._run.results.is_good(name)]
