@@ -8,9 +8,10 @@ import functools
 
 from kubeboot import errors, unknown, waiting
 from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.state import advice, holding
+from kubeboot.actions.state import advice, holding, key_advice, own_keys
 from kubeboot.actions.state import verdict as verdicts
 from kubeboot.actions.state.holding import ETCD, Holding, Listed, Past, Program
+from kubeboot.actions.state.key_usage import Usage
 from kubeboot.actions.state.verdict import Evidence, State, Verdict
 from kubeboot.components.etcd.data import MissingData
 from kubeboot.components.load_balancer import haproxy
@@ -23,13 +24,15 @@ from kubeboot.kube.etcd import etcd_api, etcd_client
 def decide(host: HostView, facts: Facts, role: Role = "control_plane") -> Verdict:
     """Read this machine. Raise if starting it would bring back a dropped member, or need a new shared key."""
     own = holding.read(host, facts, Listed(name=host.name, role=role))
-    verdict = judge(own)
+    verdict = judge(own, own_keys.read_usage(host, own))
     if own.data and own.programs[ETCD] is not Program.RUNNING:
         if verdict.dropped:
             raise _dropped("the data on this machine shows that its etcd member was removed")
         for address in sorted(own.data.others):
             if unknown.attempt(functools.partial(_has_dropped, host, address, own.data.id)) is True:
                 raise _dropped(f"the etcd cluster at {address} no longer has this machine's member")
+    if refusal := key_advice.on_one_machine(verdict.keys):
+        raise refusal
     if verdict.keys.missing:
         error = advice.missing_keys(verdict.keys.missing)
         error.hint = f"`kubeboot up` copies them from another machine; without one, {error.hint}"
@@ -37,9 +40,9 @@ def decide(host: HostView, facts: Facts, role: Role = "control_plane") -> Verdic
     return verdict
 
 
-def judge(own: Holding) -> Verdict:
+def judge(own: Holding, usage: Usage | None = None) -> Verdict:
     """Return the verdict on one machine. Nobody has tried to read the others, so no quorum is lost."""
-    verdict = verdicts.decide(Evidence((own,)))
+    verdict = verdicts.decide(Evidence((own,), usage=usage or Usage()))
     return dataclasses.replace(verdict, state=State.STOPPED) if verdict.state is State.NO_QUORUM else verdict
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 
 from kubeboot import errors, printable
 from kubeboot.actions.state import key_groups, key_witnesses
@@ -46,7 +46,7 @@ def refusal(
         return None
     choices = (
         f"to keep {', '.join(owners)}, run `kubeboot up --keys-from {names}`"
-        for owners, names in _choices(disputes)
+        for owners, names in _choices(disputes, keys.wrong)
     )
     return errors.KubebootError(
         f"nothing shows which copy of {_paths(disputes)} is the cluster's{_UNCHANGED}{_copies(disputes)}",
@@ -55,7 +55,7 @@ def refusal(
     )
 
 
-def _choices(disputes: Sequence[Dispute]) -> Iterator[tuple[Sequence[str], str]]:
+def _choices(disputes: Sequence[Dispute], damaged: Container[str]) -> Iterator[tuple[Sequence[str], str]]:
     """Yield the machines that agree in all disputes, and the value of --keys-from that decides for them."""
     sides: dict[tuple[tuple[str, ...], ...], list[str]] = {}
     for name in dict.fromkeys(name for each in disputes for owners in each.choices for name in owners):
@@ -63,16 +63,16 @@ def _choices(disputes: Sequence[Dispute]) -> Iterator[tuple[Sequence[str], str]]
         sides.setdefault(side, []).append(name)
     for side, names in sides.items():
         others = (each.choices[0][0] for each, owners in zip(disputes, side, strict=True) if not owners)
-        yield names, ",".join(dict.fromkeys((names[0], *others)))
+        yield names, ",".join(dict.fromkeys((min(names, key=damaged.__contains__), *others)))
 
 
 def _lost(disputes: Sequence[Dispute], unread: Sequence[str]) -> errors.KubebootError:
     names = ", ".join(dict.fromkeys(name for each in disputes for name in each.copies))
     hint = f"copy the files back to {names} from a backup, or from where you keep them offline"
     hint += f", or bring back {', '.join(unread)}" if unread else ""
+    if loaded := ", ".join(dict.fromkeys(name for each in disputes for name in each.loaded)):
+        hint += f"; reboot {loaded}, one machine at a time, so that no component keeps the wrong key"
     hint += "; then run the same command again"
-    if any(path.endswith(key_groups.ENCRYPTION.key) for each in disputes for path in each.paths):
-        hint += "; an API server that has started with the wrong key needs a reboot of its machine first"
     otherwise = "restore a backup with `kubeboot restore FILE`"
     if all(each.rotation for each in disputes):
         otherwise = f"replace the key with `kubeboot certs rotate-ca {disputes[0].rotation}`"
@@ -124,7 +124,7 @@ def retired(
         return None
     subject = group.subject if group in (key_groups.SA, key_groups.FRONT_PROXY) else ""
     paths = tuple(f"{PKI_DIR}/{name}" for name in group.names)
-    dispute = Dispute(paths, {machine: key_witnesses.RETIRED}, rotation=subject)
+    dispute = Dispute(paths, {machine: key_witnesses.RETIRED}, rotation=subject, loaded=(machine,))
     return refusal(LostKeys(disputes=(dispute,)), rotates=rotates)
 
 

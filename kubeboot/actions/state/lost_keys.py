@@ -35,6 +35,8 @@ class Dispute:
     """For each copy that may be the cluster's, the machines that have it. Without any, all are wrong."""
     rotation: str = ""
     """The subject of a rotation that can replace the files, if all are wrong."""
+    loaded: tuple[str, ...] = ()
+    """The machines whose components may run with a wrong copy, because it is well-formed."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -123,6 +125,7 @@ class _Comparison:
                     {m.name: _describe(group.names, m, objections.get(group.read(m.keys))) for m in peers},
                     tuple(filter(None, (_owners(group, each, peers) for each in whole))),
                     group.subject if can_rotate else "",
+                    tuple(each.name for each in peers if group.is_whole(group.read(each.keys))),
                 )
             )
 

@@ -82,8 +82,12 @@ class RestartReaders(Step):
             PodReader(path).prepare_restart(target)
 
     def _pending(self, host: HostView) -> list[str]:
-        marks = {path: restarts.manifest_inputs(host.read(path) or b"") or "" for path in self.manifests}
-        return [path for path, mark in marks.items() if mark.startswith(_PENDING)]
+        return [path for path in self.manifests if is_pending(host.read(path))]
+
+
+def is_pending(manifest: bytes | None) -> bool:
+    """Return whether the pod may run with a key that an interrupted run has replaced."""
+    return f'{restarts.INPUTS_ANNOTATION}: "{_PENDING}+'.encode() in (manifest or b"")
 
 
 def put_first(plan: Plan, whole: Plan, node: str, files: Mapping[str, bytes]) -> Plan:

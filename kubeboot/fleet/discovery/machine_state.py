@@ -11,7 +11,7 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.state import holding
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
-from kubeboot.components.credentials import shared_certs
+from kubeboot.components.credentials import key_replacement, shared_certs
 from kubeboot.components.etcd import local_member, moved_members
 from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.fleet.access.connect import ConnectResult, map_parallel
@@ -67,6 +67,7 @@ def _read_control_plane(reached: ConnectedMachine, view: HostView) -> ControlPla
     shared, foreign = {name: data for name, data in read_shared().items() if data}, foreign_cluster.find(view)
     serves = manifest is not None and cluster_access.has_all_shared_files(shared, external)
     serves = serves and shared_certs.is_pair(shared["ca.crt"], shared["ca.key"])
+    serves = serves and not key_replacement.is_pending(manifest)
     flags = local_member.manifest_flags(manifest) if manifest else {}
     return ControlPlaneState(
         reached,

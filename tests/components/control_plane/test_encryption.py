@@ -62,7 +62,7 @@ def test_a_key_is_never_replaced() -> None:
         SPEC, NODE, {sealed.ENCRYPTION_CONFIG: shared_certs.new_encryption_config()}
     )[0]
     said = found.check(on(host).view, Values())
-    assert isinstance(said, Blocked) and said.reason == "KB_OTHER_CLUSTER"
+    assert isinstance(said, Blocked) and said.reason == "KB_KEYS_DIFFER"
 
 
 def test_a_lost_key_is_not_replaced_by_a_new_one() -> None:

@@ -84,7 +84,8 @@ def test_another_clusters_keys_are_never_replaced(step: shared_certs.EnsureShare
     name = step.files.certificate.removeprefix(f"{PKI_DIR}/")
     host.files[step.files.certificate] = File(other[name])
     found = step.check(Target(host, NoApi()).view, Values())
-    assert isinstance(found, Blocked) and found.reason == "KB_OTHER_CLUSTER"
+    assert isinstance(found, Blocked) and found.reason == "KB_KEYS_DIFFER"
+    assert "reset" not in str(found.hint)
 
 
 def test_a_half_written_pair_is_completed() -> None:
