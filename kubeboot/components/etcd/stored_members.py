@@ -57,10 +57,25 @@ def read(host: HostView, data_dir: str) -> StoredMembers | None:
     stored = _read(host, data_dir)
     if stored is None or stored.is_live or stored.damage:
         return stored
+    path, ids = local_member.database_path(data_dir), Ids(stored.id, stored.cluster_id)
+    answers: list[Answer | None] = []
+
+    def has_answered(_: object = None) -> bool:
+        """A member whose file changes now has only been slow, so it is asked with more patience."""
+        if not answers:
+            answers.append(_ask(live_member.connect(host), ids, threading.Event()))
+        return any(answers)
+
+    revision = None
     try:
-        revision = live_database.read(host, local_member.database_path(data_dir), etcd_snapshot.revision_in)
+        revision = live_database.read(host, path, etcd_snapshot.revision_in, has_answered)
     except InvalidDatabase as error:
-        return StoredMembers(stored.id, stored.cluster_id, damage=str(error))
+        return StoredMembers(*ids, damage=str(error))
+    except Unsettled:
+        if not has_answered():
+            raise
+    if answer := next(iter(answers), None):
+        return dataclasses.replace(stored, revision=answer.revision, is_live=True)
     return dataclasses.replace(stored, revision=revision or 0)
 
 
@@ -138,7 +153,7 @@ def _read(host: HostView, data_dir: str) -> StoredMembers | None:
     return dataclasses.replace(stored, damage=stored.damage or f"{logs[-1]} is not a write-ahead log of etcd")
 
 
-def _ask(client: MemberClient, ids: Ids, is_read: threading.Event) -> Answer | None:
+def _ask(client: MemberClient | None, ids: Ids, is_read: threading.Event) -> Answer | None:
     """A process whose files were exchanged says nothing about the new ones."""
     answer = live_member.ask(client, live_member.read_state, lambda: not is_read.is_set())
     return answer if answer and answer.members and answer.ids == ids else None

@@ -110,6 +110,15 @@ def test_a_slow_member_is_asked_again_only_if_that_is_needed(
     assert (answer, question.call_count) == ("answer" if timeouts < asked else None, asked)
 
 
+def test_a_member_that_begins_to_write_is_asked_for_its_revision(monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = [None, live_member.Answer(Ids("1", "7"), 50, 40, members_of(IDS))]
+    answer_with(monkeypatch, Ids("1", "7"))
+    monkeypatch.setattr(live_member, "ask", mock.Mock(side_effect=answers))
+    host = machine(lambda: 3 * (host.requests > 4))
+    stored = stored_members.read(host, DATA)
+    assert (stored.known.removed, stored.revision, stored.is_live) == (REMOVED, 40, True)
+
+
 def test_a_member_with_other_ids_does_not_answer_for_the_file(monkeypatch: pytest.MonkeyPatch) -> None:
     answer_with(monkeypatch, Ids("1", "8"))
     with pytest.raises(Unsettled):
