@@ -12,6 +12,7 @@ from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.fakes.datacentre.etcd import DATABASE, LOG, Etcd
 from tests.fakes.entries import File
 from tests.faults.damage import make_cold
+from tests.faults.test_lost_log import with_separate_log
 from tests.faults.test_two_clusters import DEDICATED, run
 from tests.variants import long
 
@@ -143,3 +144,35 @@ def test_a_rolled_back_member_that_up_starts_is_replaced_by_the_next_run() -> No
     make_cold(cluster["cp-3"])
     follow(cluster)
     require_whole(cluster)
+
+
+@pytest.mark.long
+def test_a_separate_log_is_set_aside_with_its_database() -> None:
+    cluster = with_separate_log("cp-1 cp-2 cp-3")
+    harm(cluster, "cp-1", DATABASE, b"garbage")
+    cluster.run("up").require_success()
+    cluster.run_on("cp-1", "etcd set-aside").require_success()
+    cluster.run("up").require_success()
+    assert all(cluster["cp-1"].listdir(f"/var/lib/etcd/{each}-wal") for each in ("set-aside", "set-aside-2"))
+    require_whole(cluster)
+
+
+@pytest.mark.long
+def test_init_replaces_its_own_damaged_member() -> None:
+    cluster = created("cp-1 cp-2 cp-3")
+    harm(cluster, "cp-1", DATABASE, b"garbage")
+    cluster.run_on("cp-1", "init").require_success()
+    assert len(cluster.centre.running(Etcd)) == 3 and cluster["cp-1"].stat("/var/lib/etcd/set-aside/snap/db")
+
+
+@pytest.mark.long
+def test_a_killed_replacement_is_resumed() -> None:
+    damaged = created("cp-1 cp-2 cp-3")
+    harm(damaged, "cp-1", DATABASE, b"garbage")
+    for point in range(2, len(damaged.fork().run("up").changes), 3):
+        cluster = damaged.fork()
+        cluster.run("up", kill_after=point)
+        cluster.centre.wait(20)
+        cluster.run("up").require_success()
+        assert cluster["cp-1"].content("/var/lib/etcd/set-aside/snap/db") == b"garbage"
+        assert len(cluster.centre.running(Etcd)) == 3

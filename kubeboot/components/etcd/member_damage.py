@@ -17,6 +17,7 @@ LINES = 2
 """The lines up to each fatal message. etcd has survived what it logged before."""
 _POD = re.compile(r"kube-system_etcd-.+_[0-9a-f]{32}")
 """Only the UID of a static pod has no hyphens."""
+_MEMBER = re.compile(r'"local-member-id":"([0-9a-f]+)"')
 _CORRUPT = re.compile(
     r"(wal|walpb|snap): crc mismatch|wal: (max entry size limit|file not found|snapshot (not found|mismatch)|"
     r"slice bounds out of range|conflicting metadata)|failed to read WAL, cannot be repaired|"
@@ -63,7 +64,7 @@ def find(host: HostView, data_dir: str) -> Damage | None:
 
 def find_reported(host: HostView, member_id: str) -> Damage | None:
     """Return the damage with which a member keeps crashing, although the heads of its files are intact."""
-    return from_log(_read_last_words(host), member_id) if keeps_failing(host) else None
+    return from_log(_read_last_words(host, member_id), member_id) if keeps_failing(host) else None
 
 
 def keeps_failing(host: HostView) -> bool:
@@ -73,7 +74,7 @@ def keeps_failing(host: HostView) -> bool:
     return host.unit(restarts.KUBELET_UNIT).active == "active"
 
 
-def _read_last_words(host: HostView) -> str:
+def _read_last_words(host: HostView, member_id: str) -> str:
     """Read the run that has logged last. Each manifest has its own pod, whose logs stay for a while."""
     pods = (name for name in host.listdir(pod_logs.DIRECTORY) if _POD.fullmatch(name))
     folders = (f"{pod_logs.DIRECTORY}/{pod}/{local_member.ETCD}" for pod in pods)
@@ -83,7 +84,10 @@ def _read_last_words(host: HostView) -> str:
     logs = ((host.read_end(path, last_words.MAX_BYTES) or b"").decode(errors="replace") for path in paths)
     runs = ([parse_line(line) for line in log.splitlines()] for log in logs if log)
     last = max(runs, key=lambda lines: lines[-1][0], default=[])
-    return "\n".join(last_words.of([text for _, text in last], LINES))
+    texts = [text for _, text in last]
+    named = {int(found[1], 16) for found in map(_MEMBER.search, texts) if found} - {0}
+    is_of_predecessor = named and int(member_id) not in named
+    return "" if is_of_predecessor else "\n".join(last_words.of(texts, LINES))
 
 
 def from_log(text: str, member_id: str) -> Damage | None:
