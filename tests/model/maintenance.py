@@ -51,6 +51,7 @@ class Maintenance:
         self.options = f"--max-unavailable {self.max_unavailable}" * has_batches
         self.cluster: Cluster = self.operation.cluster(machines=" ".join(("cp-1", *self.workers)))
         self.applications: list[_Application] = []
+        self._budgeted: list[str] = []
         self.log = [f"{self.operation} {self.options} with {len(self.workers)} workers"]
         self.counts: collections.Counter[str] = collections.Counter()
 
@@ -78,6 +79,7 @@ class Maintenance:
             for each in (*others, obj):
                 cluster.put(each)
             cluster.centre.hazards.room.clear()
+        self._share_a_budget()
         for _ in range(5):
             cluster.centre.wait(2 * scenes.SLOW)
         self._spoil()
@@ -137,9 +139,21 @@ class Maintenance:
             case "one node":
                 yield new("Deployment", replicas=2, **scenes.on(few[0]))
 
+    def _share_a_budget(self) -> None:
+        """Only in a reboot without a drain is kubeboot alone in enforcing it."""
+        if self.operation is UNDRAINED:
+            shapes = ("small", "large", "stateful", "two nodes", "one node")
+            names = [each.name for each in self.applications if each.shape in shapes]
+            selector = {"matchExpressions": [{"key": "app", "operator": "In", "values": names}]}
+            if len(names) > 1:
+                self.cluster.put(applications.budget("shared", maxUnavailable=1, selector=selector))
+                self.log.append(f"one budget selects {names}")
+                self._budgeted = names
+
     def _spoil(self) -> None:
-        """Let pods fail before the command, unless that would close a budget or block the others."""
-        able = (each for each in self._changing if each.shape not in ("budget", "database", "stateful"))
+        """Let pods fail before the command, unless that would close a budget."""
+        able = (each for each in self._changing if each.shape not in ("budget", "database"))
+        able = (each for each in able if each.name not in self._budgeted)
         spoiled = [each for each in able if self.chance(0.25)]
         for app in spoiled:
             own, fault = happenings.pods_of(self.cluster, app.name), self.dice.choice(list(happenings.FAULTS))

@@ -46,6 +46,16 @@ class Replica:
         return not self.node and "Unschedulable" in str(self.obj.get("status"))
 
     @property
+    def ordinal(self) -> int:
+        return int(self.obj["metadata"]["name"].rpartition("-")[2])
+
+    @property
+    def template(self) -> object:
+        """What its controller made it from, and its image, which a user may have edited since."""
+        revision = pods.labels_of(self.obj).get("controller-revision-hash")
+        return self.obj["metadata"]["ownerReferences"][0]["name"], revision, pods.image_of(self.obj)
+
+    @property
     def born(self) -> float:
         return clock.seconds(self.obj["metadata"]["creationTimestamp"])
 
@@ -58,6 +68,8 @@ class Application:
     replicas: tuple[Replica, ...]
     allowance: int | None
     """How many of the wanted replicas its budget lets be missing, if it has one."""
+    is_ordered: bool = False
+    """Whether it creates a pod only while all earlier ones are ready."""
 
 
 class Reader:
@@ -81,7 +93,9 @@ class Reader:
                 wanted = spec.get("replicas", spec.get("instances"))
             replicas = tuple(self._replica(each) for each in own if pods.labels_of(each).get("app") == name)
             budget = store.get("poddisruptionbudgets", f"default/{name}")
-            found[name] = Application(name, kind, wanted, replicas, budget and _allowance(budget, wanted))
+            is_ordered = spec.get("podManagementPolicy") == "OrderedReady"
+            allowance = budget and _allowance(budget, wanted)
+            found[name] = Application(name, kind, wanted, replicas, allowance, is_ordered)
         return found
 
     def _replica(self, pod: Any) -> Replica:

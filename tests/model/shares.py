@@ -1,6 +1,8 @@
 """The one rule of maintenance, judged from the truth at each disruption and at the end of a command.
 
 Counting the replicas that are already missing or starting, a workload is never short of more than its share.
+No ready pod is evicted that its controller cannot bring back, and a wait that has not succeeded is no
+permission. A budget holds for all the pods that it selects.
 Where the rule leaves a choice, such as for an additional replica that never starts, both ways are accepted.
 """
 
@@ -9,8 +11,10 @@ from __future__ import annotations
 import collections
 import dataclasses
 import json
+import math
 from collections.abc import Iterable, Iterator
 
+from tests.fakes.datacentre import pods
 from tests.fakes.datacentre.centre import KILLED, Disruption
 from tests.fakes.datacentre.clusters import Cluster, Report
 from tests.fakes.datacentre.store import name_of
@@ -73,6 +77,8 @@ class Referee:
         for name, each in self._reader.read().items():
             failing = sum(pod.has_failed and not pod.is_leaving for pod in each.replicas)
             self._accounts.setdefault(name, _Account(each.wanted, failing)).hidden_crash = ""
+            if any(self._may_be_awaited(pod) for pod in each.replicas) and _has_working(each):
+                self._obstacles.add(name)
         self.observe()
 
     def observe(self) -> None:
@@ -92,10 +98,59 @@ class Referee:
             is_denied = name in self._cluster.centre.hazards.denials
             if is_denied or sum(pod.has_failed for pod in each.replicas) > account.excused:
                 self._obstacles.add(name)
+            if any(self._witness(each, pod) for pod in each.replicas if pod.looks_ready):
+                self._obstacles.add(name)
             if not self._lacks_room(each):
                 self._stuck.pop(name, None)
             elif now - self._stuck.setdefault(name, now) > _ADVICE:
                 self._obstacles.add(name)
+
+    def _may_be_awaited(self, pod: Replica) -> bool:
+        """A pod that has not crashed is starting until it is too old, so a run may wait for it in vain."""
+        return pod.has_failed and not pod.has_crashed and self._cluster.centre.now - pod.born < TIMEOUT
+
+    def _witness(self, app: Application, pod: Replica) -> Replica | None:
+        """Return a failed sibling that holds up the pod's replacement, or that is made like it."""
+        failed = (
+            each for each in app.replicas if each is not pod and each.has_failed and not each.is_leaving
+        )
+        for each in () if app.kind == "DaemonSet" else failed:
+            if each.template == pod.template or (app.is_ordered and each.ordinal < pod.ordinal):
+                return each
+        return None
+
+    def _cannot_return(self, app: Application, pod: Replica) -> str:
+        """Judge only what the API has shown in time. A younger pod that works outweighs a failed one."""
+        witness = self._witness(app, pod)
+        if witness is None or not self._has_failed(witness):
+            return ""
+        if not (app.is_ordered and witness.ordinal < pod.ordinal):
+            is_broken = self._cluster.centre.hazards.images.get(pods.image_of(pod.obj), pods.Image())
+            is_outweighed = any(each.looks_ready and each.born > witness.born for each in app.replicas)
+            is_starting = not witness.has_crashed and self._now - witness.born < TIMEOUT + NEWS
+            if (
+                is_outweighed
+                or is_starting
+                or (is_broken.can_be_pulled and is_broken.crashes_after == math.inf)
+            ):
+                return ""
+        return f"could not bring the pod back, as {name_of(witness.obj)} had shown"
+
+    def _exceeded_budgets(self, disruption: Disruption) -> Iterator[str]:
+        """The API server enforces budgets for evictions. One Node's pods may exceed one if no other lacks."""
+        for budget in self._cluster.store.list("poddisruptionbudgets") if disruption.op == "reboot" else ():
+            selected = [
+                pod
+                for app in self._applications.values()
+                for pod in app.replicas
+                if pods.selects(budget["spec"]["selector"], pods.labels_of(pod.obj)) and not pod.is_leaving
+            ]
+            others = [pod for pod in selected if pod.node != disruption.machine]
+            left = sum(map(self._counts, others))
+            lacking = [pod for pod in others if not self._counts(pod) and self._now - pod.born >= NEWS]
+            is_hit = any(pod.serves and not pod.has_failed for pod in selected if pod not in others)
+            if is_hit and lacking and left < budget["status"]["desiredHealthy"]:
+                yield f"reboot {disruption.machine} at {self._now:.0f}: {name_of(budget)} has {left} pods"
 
     def _follow(self, pod: Replica, account: _Account) -> None:
         if pod.uid not in self._known and account.due:
@@ -132,6 +187,7 @@ class Referee:
 
     def before(self, disruption: Disruption) -> None:
         self.observe()
+        self.violations += self._exceeded_budgets(disruption)
         for each in self._applications.values():
             if disruption.op == "reboot":
                 hit = [pod for pod in each.replicas if pod.node == disruption.machine]
@@ -174,6 +230,8 @@ class Referee:
         self.counts["disruption"] += 1
         if self._now - account.scaled < NEWS:
             return ""
+        if how.op == "evict" and (problem := self._cannot_return(app, lost[0])):
+            return problem
         if (crashed := crashed or account.hidden_crash) and not (account.excused or account.tolerated):
             return f"was disrupted again, although its replacement {crashed} had crashed"
         if not left and not is_only_this_node:
@@ -227,6 +285,10 @@ class Referee:
     def _has_closed_budget(self, app: Application) -> bool:
         missing = app.wanted - sum(pod.looks_ready for pod in app.replicas)
         return app.allowance is not None and missing >= app.allowance
+
+
+def _has_working(app: Application) -> bool:
+    return any(pod.looks_ready for pod in app.replicas)
 
 
 def _errors(report: Report) -> object:

@@ -62,6 +62,7 @@ def test_the_controllers_pause_and_return_to_the_control_plane(operation: Operat
     assert places(cluster) == {"cp-1"} and not cluster.cordoned
 
 
+@pytest.mark.long
 def test_the_controllers_are_evicted_only_after_the_other_pods_have_gone() -> None:
     cluster = a_cluster()
     cluster.patch("nodes", "w-1", spec={"unschedulable": True})
@@ -74,6 +75,7 @@ def test_the_controllers_are_evicted_only_after_the_other_pods_have_gone() -> No
     assert all(any(name in each for name in CONTROLLERS) for each in evicted[-len(CONTROLLERS) :])
 
 
+@pytest.mark.long
 def test_a_control_plane_that_the_user_has_cordoned_reboots_with_a_warning() -> None:
     cluster = a_cluster()
     cluster.patch("nodes", "cp-1", spec={"unschedulable": True})
@@ -83,6 +85,7 @@ def test_a_control_plane_that_the_user_has_cordoned_reboots_with_a_warning() -> 
     assert places(cluster) == {""} and cluster.cordoned == {"cp-1"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("operation", "stage"), [(UPGRADE, "replacing the kubelet"), (REBOOT, "rebooting")])
 def test_a_run_that_was_killed_after_the_drain_is_resumed(operation: Operation, stage: str) -> None:
     cluster = a_cluster()
@@ -93,6 +96,7 @@ def test_a_run_that_was_killed_after_the_drain_is_resumed(operation: Operation, 
     assert places(cluster) == {"cp-1"} and not cluster.cordoned
 
 
+@pytest.mark.long
 def test_up_works_while_the_only_control_plane_is_drained() -> None:
     cluster = a_cluster()
     cluster.patch("nodes", "cp-1", spec={"unschedulable": True})
@@ -112,6 +116,7 @@ def with_controllers_on_the_worker() -> Cluster:
     return cluster
 
 
+@pytest.mark.long
 def test_only_an_upgrade_pauses_the_controllers_that_are_still_on_a_worker() -> None:
     cluster = with_controllers_on_the_worker()
     _, _, paused = str(cluster.run(f"upgrade plan {NEW}").events).partition("this pauses")

@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 
 from tests.fakes.datacentre import admission, scheduler
-from tests.fakes.datacentre.applications import DATABASES, budget, local_volume, one_per_node
+from tests.fakes.datacentre.applications import DATABASES, budget
 from tests.fakes.datacentre.clusters import Cluster
 from tests.fakes.datacentre.pods import Hazards, Image
 from tests.fleet.workloads.scenes import (
@@ -54,15 +54,6 @@ def test_the_budget_of_an_operator_is_waited_for(operation: Operation) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("instances", [3, 2])
-def test_an_operators_instances_on_local_volumes_return_in_turn(instances: int) -> None:
-    volumes = (each for n in (1, 2, 3) for each in local_volume(f"data-web-{n}", f"w-{n}"))
-    database = web(instances, "Database")
-    database["spec"]["volumeClaimTemplates"] = [{"metadata": {"name": "data"}}]
-    report = REBOOT.run(REBOOT.cluster(DATABASES, *volumes, database), "--max-unavailable 3")
-    assert report.require_success().replicas("web") == (instances, instances - 1, instances)
-
-
 def test_an_operators_budget_that_never_opens_names_the_time_limit() -> None:
     cluster = REBOOT.cluster(DATABASES, web(1, "Database"))
     report = REBOOT.run(cluster, "--drain-timeout 1m")
@@ -71,6 +62,7 @@ def test_an_operators_budget_that_never_opens_names_the_time_limit() -> None:
     assert report.replicas("web") == (1, 1, 1) and not cluster.cordoned
 
 
+@pytest.mark.long
 def test_a_budget_that_waits_for_a_broken_replacement_names_its_cause() -> None:
     cluster = REBOOT.cluster(web(6), budget("web", maxUnavailable=1))
     cluster.centre.hazards.images["web"] = Image(can_be_pulled=False)
@@ -82,18 +74,6 @@ def test_a_budget_that_waits_for_a_broken_replacement_names_its_cause() -> None:
 def test_the_users_own_closed_budget_is_still_refused() -> None:
     cluster = REBOOT.cluster(web(), budget("web", maxUnavailable=0))
     REBOOT.run(cluster).require_refusal("KB_PREFLIGHT", "BlockedBudget")
-
-
-@pytest.mark.parametrize(("unavailable", "lowest"), [(1, 5), long(2, 4)])
-def test_a_budget_decides_how_many_replicas_leave_together(unavailable: int, lowest: int) -> None:
-    cluster = REBOOT.cluster(web(6), budget("web", maxUnavailable=unavailable))
-    assert REBOOT.run(cluster).require_success().replicas("web") == (6, lowest, 6)
-
-
-@pytest.mark.long
-def test_a_budget_does_not_end_the_wait_for_the_last_replica() -> None:
-    cluster = REBOOT.cluster(web(**one_per_node("web")), budget("web", minAvailable=1))
-    assert REBOOT.run(cluster).require_success().replicas("web") == (3, 2, 3)
 
 
 @pytest.mark.long
@@ -109,6 +89,7 @@ def test_a_webhook_postpones_an_eviction(operation: Operation) -> None:
     assert evicted_from(operation.run(cluster).require_success())[0] == "w-1"
 
 
+@pytest.mark.long
 @for_operations("remove", "reboot upgrade replace")
 def test_an_eviction_is_postponed_only_until_the_time_limit(operation: Operation) -> None:
     cluster = operation.cluster(web())
@@ -158,6 +139,7 @@ def test_volumes_detach_before_a_reboot(operation: Operation, monkeypatch: pytes
     assert not driver.was_rebooted_early and not driver.was_forced
 
 
+@pytest.mark.long
 def test_a_volume_that_stays_attached_prevents_the_reboot() -> None:
     cluster = REBOOT.cluster()
     attach(cluster)
@@ -186,6 +168,7 @@ def test_volumes_are_forced_only_off_a_machine_that_does_not_write(
         assert not driver.serving_when_forced and bool(report.code) == operation.is_local, report.last
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["unreachable", long("failed write")])
 def test_up_removes_no_worker_after_its_replacement_has_failed(fault: str) -> None:
     cluster = REPLACE.cluster(web())

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.fakes.datacentre.applications import DATABASES, one_per_node, workload
+from tests.fakes.datacentre.applications import one_per_node, workload
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE
 from tests.fakes.datacentre.clusters import NEW, OLD, Cluster, Report, kill
 from tests.fleet.workloads.scenes import (
@@ -27,9 +27,7 @@ from tests.fleet.workloads.scenes import (
     lose_image,
     on,
     once,
-    plain,
     restarts,
-    start,
     web,
 )
 from tests.variants import long
@@ -50,11 +48,6 @@ def test_a_job_is_not_waited_for() -> None:
     require_no_wait(REBOOT.run(cluster, FIRST))
 
 
-def test_a_pod_without_a_controller_is_not_waited_for() -> None:
-    cluster = REBOOT.cluster(plain("Pod", "web", spec=web(**on("w-1"))["spec"]["template"]["spec"]))
-    require_no_wait(REBOOT.run(cluster, f"{FIRST} --ignore-preflight-errors UnmanagedPods"))
-
-
 @pytest.mark.parametrize("kind", ["Deployment", "DaemonSet"])
 def test_a_pod_that_fails_on_another_machine_is_not_waited_for(kind: str) -> None:
     cluster = REBOOT.cluster(web(kind=kind, starts_in=0, **(on("w-2") if kind == "Deployment" else {})))
@@ -63,27 +56,7 @@ def test_a_pod_that_fails_on_another_machine_is_not_waited_for(kind: str) -> Non
     assert report.require_success().replicas("web").after < 3
 
 
-@for_operations("reboot", "upgrade replace remove restart adopt")
-def test_what_was_broken_before_is_not_waited_for(operation: Operation) -> None:
-    cluster = operation.cluster()
-    lose_image(cluster)
-    require_no_wait(operation.run(start(cluster, web()), LIMIT))
-
-
 @pytest.mark.long
-def test_replicas_that_were_pending_before_are_not_waited_for() -> None:
-    cluster = REBOOT.cluster(web(5, **one_per_node("web")))
-    assert REBOOT.run(cluster, LIMIT).require_success().replicas("web") == (3, 2, 3)
-
-
-@pytest.mark.long
-def test_a_node_that_was_down_before_is_not_waited_for() -> None:
-    cluster = REBOOT.cluster(web(kind="StatefulSet"), workload("DaemonSet", "agent"))
-    cluster["w-3"].power_off()
-    cluster.centre.wait(120)
-    assert REBOOT.run(cluster, f"{FIRST} {LIMIT}").require_success().replicas("web") == (2, 1, 2)
-
-
 @pytest.mark.parametrize(
     "change",
     [
@@ -104,15 +77,6 @@ def test_the_wait_ends_when_the_user_gives_up_the_replica(change: Callable[[Clus
     assert report.require_success().replicas("web").after < 3
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("kind", ["StatefulSet", "DaemonSet", "Database"])
-def test_the_wait_ends_when_any_kind_of_workload_is_deleted(kind: str) -> None:
-    cluster = REBOOT.cluster(DATABASES, web(kind=kind))
-    lose_image(cluster)
-    listen = once(is_waiting, lambda: delete(cluster, f"{kind.lower()}s", "default/web"))
-    assert REBOOT.run(cluster, f"{FIRST} {LIMIT}", listen=listen).require_success().replicas("web").after == 0
-
-
 @pytest.mark.parametrize("kind", ["Deployment", long("StatefulSet"), long("DaemonSet")])
 def test_an_annotation_exempts_only_its_workload(kind: str) -> None:
     cluster = REBOOT.cluster(web(kind=kind), workload("StatefulSet", "db", starts_in=45))
@@ -130,6 +94,7 @@ def test_the_wait_can_be_switched_off(operation: Operation) -> None:
     require_no_wait(operation.run(cluster, "--no-workload-wait"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("limit", "code"), [("", 1), ("--workload-timeout 20m", 0), long("--timeout-scale 2", 0)]
 )
@@ -139,23 +104,12 @@ def test_the_user_sets_the_time_limit(limit: str, code: int) -> None:
     assert REBOOT.run(cluster, f"{FIRST} {limit}").code == code
 
 
+@pytest.mark.long
 @for_operations("remove", "replace")
 @pytest.mark.parametrize("kind", ["Deployment", "DaemonSet"])
 def test_a_pod_that_has_no_place_left_is_not_waited_for(operation: Operation, kind: str) -> None:
     cluster = operation.cluster(web(2, kind, **(on("w-1") if kind == "Deployment" else {})))
     require_no_wait(operation.run(cluster, LIMIT))
-
-
-def test_a_replica_whose_anti_affinity_leaves_no_place_is_not_waited_for() -> None:
-    cluster = REMOVE.cluster(web(**one_per_node("web")))
-    assert REMOVE.run(cluster, LIMIT).require_success().replicas("web") == (3, 2, 2)
-
-
-@pytest.mark.long
-def test_the_last_worker_can_be_removed() -> None:
-    cluster = REPLACE.cluster(web())
-    report = cluster.only("cp-1").run(f"up --yes {LIMIT}").require_success()
-    assert report.replicas("web").after == 0
 
 
 @pytest.mark.parametrize("operation", [REMOVE, long(REPLACE)])
@@ -168,12 +122,14 @@ def test_a_dead_machine_is_removed_although_its_pods_cannot_start(operation: Ope
     require_no_wait(dead.run(cluster, LIMIT))
 
 
+@pytest.mark.long
 def test_force_removes_a_node_without_waiting() -> None:
     cluster = REMOVE.cluster(web())
     lose_image(cluster)
     require_no_wait(REMOVE.run(cluster, "--force"))
 
 
+@pytest.mark.long
 def test_an_upgrade_that_an_application_has_stopped_can_be_aborted() -> None:
     cluster = UPGRADE.cluster(web(6))
     lose_image(cluster)
@@ -191,6 +147,7 @@ def test_an_adoption_is_undone_without_waiting() -> None:
     assert cluster.run("adopt --undo", listen=listen).require_success().replicas("web").after == 2
 
 
+@pytest.mark.long
 @for_operations("reboot", "replace")
 def test_up_repairs_a_stopped_kubelet_while_an_earlier_wait_is_unfinished(operation: Operation) -> None:
     cluster = operation.cluster(web())
@@ -220,17 +177,6 @@ def test_an_annotation_lets_a_run_go_on_without_a_failed_node() -> None:
     assert REBOOT.run(cluster, options).code == 1
     cluster.patch("nodes", "w-3", metadata=SKIP)
     assert "w-2" in REBOOT.run(cluster, "--limit w-1,w-2").require_success().disrupted("reboot")
-
-
-@pytest.mark.long
-def test_the_wait_ends_when_the_user_gives_up_an_operators_instance() -> None:
-    cluster = REBOOT.cluster(DATABASES, web(kind="Database"))
-    lose_image(cluster)
-    listen = once(is_waiting, lambda: edit(cluster, "databases", "default/web", instances=2))
-    assert (
-        REBOOT.run(cluster, f"--limit w-3 {LIMIT}", listen=listen).require_success().replicas("web").after
-        == 2
-    )
 
 
 @pytest.mark.long
@@ -265,6 +211,7 @@ def test_a_restore_does_not_wait() -> None:
     require_no_wait(cluster.run(f"restore saved {PASSPHRASE}"))
 
 
+@pytest.mark.long
 def test_upgrade_node_on_a_worker_says_that_it_cannot_wait() -> None:
     cluster = UPGRADE.cluster(web())
     cluster.run_on("cp-1", f"upgrade apply {NEW} --yes").require_success()

@@ -60,14 +60,7 @@ def test_the_last_replica_stays_and_the_user_soon_learns_how_to_continue(kind: s
     assert report.replicas("web").lowest == 1 and not cluster.cordoned
 
 
-def test_a_stateful_set_loses_no_second_replica_for_lack_of_room() -> None:
-    database = web(6, "StatefulSet")
-    database["spec"]["podManagementPolicy"] = "Parallel"
-    report = REBOOT.run(full(REBOOT, database), LIMIT)
-    require_stop(report, REBOOT, "KB_WORKLOAD", "default/web")
-    assert report.replicas("web").lowest == 5
-
-
+@pytest.mark.long
 def test_a_node_that_an_autoscaler_adds_lets_the_run_go_on() -> None:
     cluster = with_all_on_one_node("Deployment")
     worker = cluster["w-3"]
@@ -87,6 +80,7 @@ def test_a_node_that_an_autoscaler_adds_lets_the_run_go_on() -> None:
     assert report.require_success().replicas("web") == (2, 1, 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
 def test_two_drains_do_not_wait_for_each_others_room(kind: str) -> None:
     """One at a time, each drain finds the room that it needs on the Node of the other."""

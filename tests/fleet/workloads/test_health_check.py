@@ -40,6 +40,7 @@ def test_the_check_runs_before_each_machine_is_disrupted(operation: Operation) -
     assert set(calls) >= {(name, "ceph health", True, 3) for name in expected}, calls
 
 
+@pytest.mark.long
 def test_the_check_is_repeated_until_it_succeeds() -> None:
     cluster, results = REBOOT.cluster(), [(0, ""), *5 * [(1, "HEALTH_WARN")]]
     cluster.centre.shell = lambda *_: results.pop()
@@ -59,6 +60,7 @@ def test_a_failing_check_stops_the_run_before_its_machine(operation: Operation, 
     operation.run(cluster, CHECK).require_success()
 
 
+@pytest.mark.long
 @for_operations("reboot restart")
 def test_the_skipped_machines_name_the_one_at_which_the_run_stopped(operation: Operation) -> None:
     cluster = operation.cluster()
@@ -70,6 +72,7 @@ def test_the_skipped_machines_name_the_one_at_which_the_run_stopped(operation: O
     assert {each["message"] for each in skipped} == {"the run stopped at w-1"}
 
 
+@pytest.mark.long
 def test_a_run_with_nothing_to_do_runs_no_check() -> None:
     cluster = REBOOT.cluster(web())
     cluster.centre.shell = lambda *_: (1, "HEALTH_ERR")

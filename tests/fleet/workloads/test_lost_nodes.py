@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.fakes.datacentre.clusters import Cluster
-from tests.fleet.workloads.scenes import LIMIT, REBOOT, REMOVE, pods_of, start, web
+from tests.fleet.workloads.scenes import LIMIT, REMOVE, pods_of, start, web
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -21,15 +21,7 @@ def placed_on(cluster: Cluster) -> list[str]:
     return sorted(pod["spec"].get("nodeName", "") for pod in pods_of(cluster))
 
 
-@pytest.mark.parametrize("lost", [("w-3",), ("w-1", "w-3")], ids=["a working Node", "another lost Node"])
-def test_a_removal_does_not_wait_for_a_replacement_on_a_lost_node(lost: tuple[str, ...]) -> None:
-    cluster = REMOVE.cluster(web(2))
-    assert placed_on(cluster) == ["w-1", "w-2"]
-    lose(cluster, *lost)
-    REMOVE.run(cluster, LIMIT).require_success()
-    assert "w-3" in placed_on(cluster)
-
-
+@pytest.mark.long
 def test_a_removal_does_not_wait_for_a_node_whose_loss_an_outage_has_hidden() -> None:
     """After an outage of the API, all Leases are equally old until the first kubelet reconnects."""
     cluster = REMOVE.cluster(web(3))
@@ -43,13 +35,6 @@ def test_a_removal_does_not_wait_for_a_node_whose_loss_an_outage_has_hidden() ->
                 cluster[name].start("kubelet.service")
 
     REMOVE.run(cluster, LIMIT, listen=reconnect).require_success()
-
-
-def test_the_next_node_keeps_the_last_working_replica_until_the_other_has_moved() -> None:
-    cluster = REBOOT.cluster(web(2))
-    lose(cluster, "w-3")
-    report = REBOOT.run(cluster, "--limit w-1,w-2")
-    assert report.require_success().replicas("web") == (2, 1, 2)
 
 
 def test_a_drain_keeps_the_last_working_replica_until_the_other_has_moved() -> None:

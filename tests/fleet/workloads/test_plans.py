@@ -8,20 +8,16 @@ from typing import Any
 
 import pytest
 
-from tests.fakes.datacentre.applications import DATABASES, local_volume, one_per_node, workload
+from tests.fakes.datacentre.applications import DATABASES, local_volume, workload
 from tests.fakes.datacentre.clusters import SMALL, WORKERS, Cluster, Report
 from tests.fleet.workloads.scenes import (
     LIMIT,
     REBOOT,
-    REMOVE,
-    RESTART,
     UPGRADE,
     Operation,
     delete,
-    edit,
     evicted_from,
     for_operations,
-    lose_image,
     on,
     plain,
     start,
@@ -82,6 +78,7 @@ def _on_nodes(**fields: Any) -> Fault:
     return lambda cluster: [cluster.patch("nodes", name, **fields) for name in ("w-1", "w-2", "w-3")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["Deployment", long("StatefulSet"), long("Database")])
 @pytest.mark.parametrize(
     ("fault", "finding", "cause"),
@@ -131,41 +128,11 @@ def test_doctor_reports_a_pod_that_could_not_start_again(fault: Fault) -> None:
     assert "default/web" in cluster.run_on("cp-1", "doctor").text
 
 
-def test_a_full_quota_and_an_optional_secret_are_no_obstacles() -> None:
-    cluster = demanding()
-    cluster.put(plain("ResourceQuota", "exact", spec={"hard": {"pods": "3"}}))
-    report = REBOOT.run(cluster, "--limit w-1").require_success()
-    assert report.replicas("web") == (3, 2, 3) and not mentions(report, "web")
-
-
-@pytest.mark.long
-def test_only_the_pods_that_will_be_evicted_are_judged() -> None:
-    cluster = RESTART.cluster(web(**on("w-2")))
-    _restrict(cluster)
-    REBOOT.run(cluster, "--limit w-1").require_success()
-    assert not evicted_from(RESTART.run(cluster).require_success())
-
-
-def test_a_new_pod_is_judged_by_its_template() -> None:
-    """The running pods of the StatefulSet are older than its template."""
-    cluster = REBOOT.cluster(web(kind="StatefulSet"))
-    broken = web(container={"envFrom": [{"secretRef": {"name": "typo"}}]})
-    edit(cluster, "statefulsets", "default/web", template=broken["spec"]["template"])
-    REBOOT.run(cluster).require_refusal("KB_PREFLIGHT", "PodCannotStart", "typo")
-
-
-def test_a_stateful_set_whose_first_pod_is_broken_keeps_the_others() -> None:
-    """It would create no other pod until the first one is ready."""
-    cluster = REBOOT.cluster(web(kind="StatefulSet"))
-    lose_image(cluster)
-    delete(cluster, "pods", "default/web-0")
-    REBOOT.run(start(cluster)).require_refusal("KB_PREFLIGHT", "PodCannotStart", "web-0")
-
-
 _VOLUME = {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]}
 _PINNED = (*local_volume("data", "w-2"), web(2, **_VOLUME))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("operation", "objects", "machines"),
     [
@@ -186,6 +153,7 @@ def test_the_plan_names_a_workload_that_will_be_unavailable(
     assert operation.run(cluster).require_success().replicas("web").lowest == 0
 
 
+@pytest.mark.long
 def test_the_plan_names_the_workloads_that_a_reboot_without_a_drain_takes_down() -> None:
     cluster = REBOOT.cluster(web(2, **on("w-1")))
     preview = REBOOT.run(cluster, "--no-drain --dry-run")
@@ -199,11 +167,8 @@ def test_the_plan_names_every_workload_and_only_those_that_will_be_unavailable()
     assert [name for name in ("web", *names) if mentions(preview, name)] == names
 
 
+@pytest.mark.long
 @for_operations("remove", "replace")
 def test_the_plan_names_a_pod_that_has_no_place_left(operation: Operation) -> None:
     cluster = operation.cluster(web(2, **on("w-1")))
     assert mentions(operation.run(cluster, "--dry-run"), "web")
-
-
-def test_the_plan_names_a_replica_whose_anti_affinity_leaves_no_place() -> None:
-    assert mentions(REMOVE.run(REMOVE.cluster(web(**one_per_node("web"))), "--dry-run"), "web")

@@ -7,7 +7,7 @@ import pytest
 from tests.fakes.datacentre import earlier, pods
 from tests.fakes.datacentre.applications import one_per_node
 from tests.fakes.datacentre.centre import KILLED
-from tests.fakes.datacentre.clusters import NEW, Cluster, kill
+from tests.fakes.datacentre.clusters import NEW, Cluster
 from tests.fleet.workloads.scenes import (
     LIMIT,
     REBOOT,
@@ -15,11 +15,8 @@ from tests.fleet.workloads.scenes import (
     UPGRADE,
     Operation,
     delete,
-    evicted_from,
     for_operations,
-    is_waiting,
     lose_image,
-    once,
     pods_of,
     require_stop,
     start,
@@ -45,14 +42,6 @@ def test_a_repeated_run_continues_only_after_the_application_has_recovered(opera
     assert not cluster.cordoned
 
 
-@for_operations("reboot", "upgrade replace remove")
-@pytest.mark.parametrize("replicas", [6, long(3)])
-def test_a_run_that_was_killed_while_it_waited_waits_again(operation: Operation, replicas: int) -> None:
-    cluster = operation.cluster(web(replicas, starts_in=80))
-    assert operation.run(cluster, listen=once(is_waiting, kill)).code == KILLED
-    assert operation.run(cluster).require_success().replicas("web") == (replicas - 1, replicas - 1, replicas)
-
-
 @pytest.mark.long
 @for_operations("reboot upgrade replace remove")
 def test_a_kill_after_any_change_of_an_object_costs_no_second_replica(operation: Operation) -> None:
@@ -66,25 +55,6 @@ def test_a_kill_after_any_change_of_an_object_costs_no_second_replica(operation:
         assert operation.run(cluster, kill_after=point).code == KILLED
         _, lowest, after = operation.run(cluster).require_success().replicas("web")
         assert lowest >= 3 and after == 4, changes[point - 1]
-
-
-@pytest.mark.long
-def test_a_run_for_other_machines_also_waits_for_what_a_stopped_run_has_left() -> None:
-    cluster = REBOOT.cluster(web(**one_per_node("web")))
-    lose_image(cluster)
-    assert REBOOT.run(cluster, f"--limit w-2 {LIMIT}").code == 1
-    report = REBOOT.run(cluster, f"--limit w-3 {LIMIT}")
-    assert report.code and not evicted_from(report)
-
-
-@pytest.mark.long
-def test_a_run_that_a_dead_machine_has_stopped_waits_for_its_pods_once_it_is_back() -> None:
-    cluster = REBOOT.cluster(web(starts_in=80, **one_per_node("web")))
-    listen = once(lambda _: cluster["w-1"].boots_at, cluster["w-1"].power_off)
-    cluster.centre.watch = lambda: listen(None)
-    assert REBOOT.run(cluster).code == 1
-    cluster["w-1"].power_on()
-    assert REBOOT.run(cluster).require_success().replicas("web") == (2, 2, 3)
 
 
 def stopped_by(operation: Operation) -> Cluster:
@@ -133,6 +103,7 @@ def test_no_other_command_takes_the_last_replica(first: Operation, second: str) 
     operation.run(cluster, LIMIT).require_success()
 
 
+@pytest.mark.long
 def test_a_record_stops_nothing_that_leaves_its_workloads_alone_and_ends_with_their_recovery() -> None:
     cluster = stopped_by(REBOOT)
     cluster.run("up").require_success()
@@ -144,6 +115,7 @@ def test_a_record_stops_nothing_that_leaves_its_workloads_alone_and_ends_with_th
     assert not cluster.store.get("configmaps", RECORD)
 
 
+@pytest.mark.long
 def test_a_worker_does_not_drain_itself_of_the_last_replica() -> None:
     cluster = stopped_by(REBOOT)
     cluster.run_on("cp-1", f"upgrade apply {NEW} --yes").require_success()
@@ -152,6 +124,7 @@ def test_a_worker_does_not_drain_itself_of_the_last_replica() -> None:
     cluster.run_on(node, "upgrade node --no-workload-wait").require_success()
 
 
+@pytest.mark.long
 def test_a_forced_removal_keeps_the_record_of_an_earlier_one() -> None:
     cluster = stopped_by(REMOVE)
     (idle,) = {"w-2", "w-3"} - {last_node(cluster)}
@@ -172,6 +145,7 @@ def test_a_cluster_of_version_1_4_keeps_its_last_replica() -> None:
     assert report.code == 1 and report.replicas("web") == (1, 1, 1)
 
 
+@pytest.mark.long
 def test_a_run_without_the_wait_ends_the_memory() -> None:
     cluster = REBOOT.cluster(web())
     lose_image(cluster)
@@ -180,6 +154,7 @@ def test_a_run_without_the_wait_ends_the_memory() -> None:
     REBOOT.run(cluster, f"--limit w-1 {LIMIT}").require_success()
 
 
+@pytest.mark.long
 def test_a_successful_run_leaves_no_memory() -> None:
     cluster = REBOOT.cluster(web())
     REBOOT.run(cluster, "--limit w-1").require_success()

@@ -9,11 +9,12 @@ import pytest
 from tests.fakes.api import merge
 from tests.fakes.datacentre import applications, earlier
 from tests.fakes.datacentre.centre import KILLED
-from tests.fakes.datacentre.clusters import Cluster, at, kill
+from tests.fakes.datacentre.clusters import Cluster, kill
 from tests.fleet.workloads.scenes import (
     LIMIT,
     REBOOT,
     RESTART,
+    SLOW,
     Operation,
     evicted_from,
     for_operations,
@@ -76,9 +77,13 @@ def test_a_pod_behind_a_dead_node_stays_until_that_node_is_removed() -> None:
 
 def test_a_sibling_that_fails_after_the_gate_stops_the_eviction() -> None:
     cluster = REBOOT.cluster(web(2, "StatefulSet"))
-    listen = at("os/cordon", lambda: roll_out_broken(cluster))
-    report = REBOOT.run(cluster, f"--limit w-1 {LIMIT}", listen=listen)
-    require_stop(report, REBOOT, "KB_WORKLOAD", "default/web")
+
+    def crash_first() -> None:
+        happenings.spoil_pod(cluster, pods_of(cluster)[0], "crashing")
+        cluster.centre.wait(2 * SLOW)
+
+    report = REBOOT.run(cluster, f"--limit w-2 {LIMIT}", listen=once(lambda _: cluster.cordoned, crash_first))
+    require_stop(report, REBOOT, "KB_WORKLOAD", "default/web", "web-0")
     assert not evicted_from(report) and not cluster.cordoned
 
 
