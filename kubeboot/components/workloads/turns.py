@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import itertools
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
@@ -191,6 +192,7 @@ class Turn:
                 self._find_blocked(staying)
                 or self.find_unreturning(staying, together=True)
                 or self._find_closed_budgets(staying)
+                or self._find_held_members([pod for pod in offered if pod.is_ready and pod not in serving])
             )
             blocked += conflicts
             chosen += [] if conflicts else [pod for pod in offered if pod.uid not in uids]
@@ -283,8 +285,22 @@ class Turn:
         if not (standing.unready or standing.controller.refusal or standing.controller.members):
             return None
         needs_room = self._batch.leaves and not all(map(self._batch.is_homeless, going))
-        tied = () if needs_room else [pod.name for pod in self.find_tied(standing) if pod.node != self.node]
+        tied = () if needs_room else self._tied_elsewhere(standing)
         return returns.find_obstacle(standing, going, tied, needs_room=needs_room)
+
+    def _find_held_members(self, pods: Sequence[Replica]) -> list[Standing]:
+        """A ready pod that has lately crashed, or whose Node is silent, has no share, but may still serve."""
+        groups, going = replicas.by_workload(pods), {pod.name for pod in pods}
+        found = (
+            (standing, obstacle)
+            for standing in self._ledger.standings(groups)
+            for pod in groups[standing.workload]
+            for obstacle in returns.of_stateful_set(standing, pod, going, self._tied_elsewhere(standing))
+        )
+        return [standing.held_by(obstacle) for standing, obstacle in itertools.islice(found, 1)]
+
+    def _tied_elsewhere(self, standing: Standing) -> Collection[str]:
+        return [pod.name for pod in self.find_tied(standing) if pod.node != self.node]
 
     def _find_closed_budgets(self, pods: Sequence[Replica]) -> list[Standing]:
         """Return the workloads whose budgets would let these pods be evicted only by mistake."""

@@ -80,7 +80,7 @@ def test_a_sibling_that_fails_after_the_gate_stops_the_eviction() -> None:
 
     def crash_first() -> None:
         happenings.spoil_pod(cluster, pods_of(cluster)[0], "crashing")
-        cluster.centre.wait(2 * SLOW)
+        cluster.centre.wait(2 * SLOW)  # The Leases then pause, so that the Nodes also seem silent.
 
     report = REBOOT.run(cluster, f"--limit w-2 {LIMIT}", listen=once(lambda _: cluster.cordoned, crash_first))
     require_stop(report, REBOOT, "KB_WORKLOAD", "default/web", "web-0")

@@ -70,6 +70,7 @@ def test_the_pods_and_the_controllers_are_listed_once(
             request.method == "GET"
             and not is_watch(request)
             and "Selector" not in query
+            and "resourceVersionMatch" not in query
             and "/kube-" not in path
         ):
             (later if timeline.disruptions else lists)[path.rpartition("/")[2]] += 1
