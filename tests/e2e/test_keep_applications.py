@@ -2,15 +2,18 @@
 
 A CloudNativePG database and slowly starting pods go through a reboot of all machines and a minor upgrade.
 The only API server reboots too, and a rollout is in progress at its turn and at the first worker's.
-Then worker-4 replaces worker-1. Pods that cannot start again, and attached volumes, stop further maintenance.
+Then worker-4 replaces worker-1. Pods that cannot start again, StatefulSets that could not bring a pod back,
+and attached volumes stop further maintenance.
 """
 
 from __future__ import annotations
 
 import collections
 import concurrent.futures
+import json
 import re
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -33,6 +36,9 @@ LATER = ("cp-1", "worker-2", "worker-3", "worker-4")
 SLOW, AGENT = applications.slow("slow", 20), applications.slow("agent", 30)
 ROLLING = applications.slow("rolling", 20)
 ONE_AT_A_TIME = '{"spec": {"strategy": {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}}}'
+MEMBERS = applications.slow("members", 1)
+_PROBED_PORT = "/spec/template/spec/containers/0/readinessProbe/httpGet/port"
+NEVER_READY = json.dumps([{"op": "replace", "path": _PROBED_PORT, "value": 81}])
 ATTACHMENT = """
 apiVersion: storage.k8s.io/v1
 kind: VolumeAttachment
@@ -224,6 +230,62 @@ def test_a_replica_keeps_serving_until_hidden_obstacles_are_repaired(
     assert watch.fewest == {each.name: 1 for each in running}
     assert count_reboots(lab, *selected) == [count + 1 for count in rebooted]
     kubectl(cp, "delete", "deployments", "--all", "--cascade=foreground")
+
+
+def test_a_stateful_set_keeps_the_pod_that_it_could_not_bring_back(
+    lab: Lab, cp: Machine, later_hosts: Path
+) -> None:
+    def await_ready(count: int) -> None:
+        eventually(
+            f"{count} ready members",
+            180,
+            lambda: ready_pods.count(applications.pods(cp, MEMBERS)).total() == count,
+            every=1,
+        )
+
+    def require_kept(name: str, node: str, *words: str) -> None:
+        uid, rebooted = get(cp, "pod", name)["metadata"]["uid"], count_reboots(lab, node)
+        reboot = ("os", "reboot", "--limit", node, "--workload-timeout", "15s")
+        failure = kubeboot(lab, *reboot, inventory=later_hosts, code=1).err
+        print(failure)
+        text, pod = " ".join(failure.split()), get(cp, "pod", name)
+        assert [each for each in ("StatefulSet default/members", *words) if each not in text] == []
+        assert pod["metadata"]["uid"] == uid and ready_pods.is_ready(pod)
+        assert count_reboots(lab, node) == rebooted and "unschedulable" not in taints(cp, node)
+
+    for replicas, node in enumerate(("worker-2", "worker-3"), 1):
+        kubectl(cp, "cordon", "-l", f"kubernetes.io/hostname!={node}")
+        apply(cp, MEMBERS.manifest("StatefulSet", replicas=replicas, serviceName="members"))
+        await_ready(replicas)
+        kubectl(cp, "uncordon", "-l", "kubernetes.io/hostname")
+
+    lab["worker-2"].run("systemctl", "stop", "kubelet")
+    try:
+        eventually("the kubelet's silence", 120, lambda: ready(cp)["worker-2"] == "Unknown", every=2)
+        require_kept("members-1", "worker-3", "only once members-0 is ready", "bring back worker-2")
+    finally:
+        lab["worker-2"].run("systemctl", "start", "kubelet")
+    eventually("the kubelet's return", 120, lambda: ready(cp)["worker-2"] == "True", every=2)
+    await_ready(2)
+
+    old = get(cp, "pod", "members-1")["metadata"]["uid"]
+    kubectl(cp, "patch", "statefulset/members", "--type=json", "--patch", NEVER_READY)
+    eventually(
+        "the new revision",
+        60,
+        lambda: len({pod["metadata"]["uid"] for pod in applications.pods(cp, MEMBERS)} - {old}) == 2,
+        every=1,
+    )
+    time.sleep(20)  # It then counts as already failing, so only its revision holds the other pod.
+    require_kept("members-0", "worker-2", "the revision with which members-1", "rollout undo")
+
+    kubectl(cp, "rollout", "undo", "statefulset", "members")
+    kubectl(cp, "delete", "pod", "members-1")
+    await_ready(2)
+    with ready_pods.watching(cp) as watch:
+        kubeboot(lab, "os", "reboot", "--limit", "worker-2,worker-3", inventory=later_hosts)
+    assert watch.fewest["members"] == 1
+    kubectl(cp, "delete", "statefulset/members", "--cascade=foreground")
 
 
 def test_a_reboot_waits_until_the_volumes_are_detached(lab: Lab, cp: Machine, later_hosts: Path) -> None:
