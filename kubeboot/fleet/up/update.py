@@ -357,8 +357,8 @@ class ClusterUpdate:
 
 
 def expecting_new_members(tasks: dict[str, Task]) -> dict[str, Task]:
-    """Return the tasks such that preflight does not expect etcd on machines that join in this run."""
-    if all(task.is_member for task in tasks.values() if _is_etcd(task)):
+    """Return the tasks such that preflight does not expect etcd on machines that this run starts."""
+    if all(task.is_member and not task.is_down for task in tasks.values() if _is_etcd(task)):
         return tasks
     return {name: dataclasses.replace(task, etcd_is_later=True) for name, task in tasks.items()}
 
