@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from tests.fakes.api import merge
-from tests.fakes.datacentre import applications, pods
+from tests.fakes.datacentre import applications, faults, pods
 from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import Cluster, Report
 from tests.fakes.datacentre.threads import Threads
@@ -284,7 +284,8 @@ def run(seed: int, course: Callable[[Maintenance], None] = Maintenance.run) -> M
     maintenance = Maintenance(seed)
     try:
         maintenance.prepare()
-        course(maintenance)
+        with faults.injected(faults.Plan(lags_from=float(seed % 60) if seed % 4 == 3 else None)):
+            course(maintenance)
     except Exception as error:
         error.__notes__ = [
             *maintenance.log,
