@@ -139,6 +139,7 @@ def repair(lab: Lab, hosts: Path, key: str) -> None:
 
 
 def test_a_truncated_key_on_the_first_control_plane_is_repaired(lab: Lab, cp: Machine, hosts: Path) -> None:
+    kubeboot(lab, "up", inventory=write_inventory(lab, hosts, *CONTROL_PLANES, "worker-1"))
     key, planes = cp.run("cat", f"{PKI}/sa.key").out, [lab[name] for name in CONTROL_PLANES]
     with writing(*planes) as writer:
         writer.await_writes(cp)

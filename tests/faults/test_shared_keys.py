@@ -13,6 +13,7 @@ from tests.fakes.datacentre import disks
 from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import Cluster, created
 from tests.fakes.datacentre.earlier import V1_4, revived
+from tests.faults.damage import make_cold
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -277,3 +278,33 @@ def test_a_killed_rotation_of_the_front_proxy_ca_is_resumed_after_up(shape: str,
         cluster.run("up").require_success()
         (key,) = {data for (_, file), data in keys_of(cluster).items() if file == "front-proxy-ca.key"}
         assert key != before["cp-1", "front-proxy-ca.key"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("subject", ["sa", "ca", "encryption"])
+def test_the_only_control_plane_is_not_trusted_after_a_rollback(subject: str) -> None:
+    cluster = rolled_back("cp-1 e-1", "cp-1", subject)[0].fork()
+    cluster.run("up").require_refusal("KB_KEYS_DIFFER", "copy the files back to cp-1")
+    if subject == "sa":
+        cluster.run("certs rotate-ca sa --yes").require_success()
+        cluster.run("up").require_success()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("subject", ["ca", "etcd-ca", "encryption"])
+def test_a_stopped_cluster_starts_with_the_keys_of_its_minority(subject: str) -> None:
+    cluster = with_secret(created(THREE))
+    keys = keys_of(cluster)
+    for name in THREE.split()[:3]:
+        make_cold(cluster[name])
+    harm(cluster, "cp-1 cp-2", "pair", subject)
+    cluster.run("up").require_success()
+    require_healthy(cluster, keys)
+
+
+@pytest.mark.long
+def test_a_new_control_plane_gets_the_current_key() -> None:
+    damaged, keys = rolled_back(THREE, "cp-1", "sa")
+    cluster = damaged.fork().only(f"{THREE} cp-4")
+    cluster.run("up").require_success()
+    assert cluster["cp-4"].content(f"{PKI}/sa.key") == keys["cp-2", "sa.key"]
