@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import time
 from collections.abc import Iterable, Iterator
 from typing import Any, NoReturn
@@ -18,9 +19,10 @@ from kubeboot import errors
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.machine.affiliation import KnownCluster
 from kubeboot.actions.machine.run_plan import ClusterAccess
-from kubeboot.actions.state import holding
+from kubeboot.actions.state import holding, key_groups
 from kubeboot.actions.state.holding import Holding, Listed, Past
 from kubeboot.components.etcd.stored_members import StoredMembers
+from kubeboot.components.rotation import rotation_steps
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, LoadBalancer
 from kubeboot.engine.events import Event, HostFinished, StepFinished, StepStarted
@@ -42,7 +44,6 @@ from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
-from kubeboot.pki import sealed
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes.api import FakeApi
 from tests.fakes.etcd import FakeEtcd, member
@@ -90,6 +91,14 @@ class Silent:
             raise errors.Occupied(f"{self.name} is busy", hint="wait")
         self.world.locked.append(self.name)
         yield
+
+
+@functools.cache
+def _shared_keys() -> dict[str, bytes]:
+    keys: dict[str, bytes] = {}
+    for group in (each for each in key_groups.GROUPS if each.public):
+        keys |= group.files(rotation_steps.new_pair(group.subject, ClusterSpec()))
+    return keys
 
 
 @dataclasses.dataclass
@@ -233,16 +242,15 @@ class World:
         """A member is intact, and all others are empty."""
         if listed.name not in self.members:
             return Holding(**vars(listed))
-        keys = dict.fromkeys(sealed.shared_files(external_etcd=False), b"key")
         return Holding(
             **vars(listed),
             past=Past.SERVED,
             data=StoredMembers(listed.name, "1"),
-            keys=keys,
+            keys=_shared_keys(),
             settings=ClusterSpec(),
         )
 
-    def answering(self, seen: list[ControlPlaneState], *_: object) -> Any:
+    def answering(self, seen: list[ControlPlaneState], *_: object, **__: object) -> Any:
         serving = sorted(
             (one.machine for one in seen if one.has_api_server), key=lambda who: who.name != self.lead
         )

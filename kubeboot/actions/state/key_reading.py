@@ -72,7 +72,12 @@ def read(
     stored = stored_objects.read_cluster(values.items())
     files = {each.name: _attempt(functools.partial(_read_files, hosts[each.name])) or {} for each in machines}
     leaves = {
-        row.name: tuple(filter(None, (own.get(path) for own in files.values() for path in _leaves(row.name))))
+        row.name: tuple(
+            data
+            for own in files.values()
+            for path in _leaves(row.name)
+            if pem.readable_certificates(data := own.get(path) or b"")
+        )
         for row in profiles.AUTHORITIES
     }
     configs = filter(None, (kubeconfig.decode_or_none(own.get(ADMIN_CONF)) for own in files.values()))
@@ -125,7 +130,7 @@ def _sign_again(
     leaves: Mapping[str, Sequence[bytes]],
     spec: ClusterSpec,
 ) -> Iterator[bytes]:
-    """Yield a new certificate for each CA key that has signed the machines' certificates."""
+    """Yield a new certificate for each CA key that has signed the machines' certificates, if any are left."""
     for group in (each for each in doubts if each.is_authority):
         name, days = (
             rotation_steps.authority_row(group.subject).common_name,
@@ -133,7 +138,7 @@ def _sign_again(
         )
         for key in filter(None, {group.read(each.keys).key for each in machines}):
             certificate = build.authority(name, pem.private_key(key), days=days, at=build.utc_now())
-            if key_witnesses.has_signed(certificate, leaves[group.subject]):
+            if not leaves[group.subject] or key_witnesses.has_signed(certificate, leaves[group.subject]):
                 yield certificate
 
 

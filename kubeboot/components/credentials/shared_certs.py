@@ -56,6 +56,8 @@ class EnsureSharedPair(Step):
     def apply(self, target: Target, values: Values) -> None:
         shared = self.pair.reveal()
         modes = (certificates.KEY_MODE, certificates.CERTIFICATE_MODE)
+        if self.replaces and self.files.certificate.endswith(".pub"):  # as the first control plane has it
+            modes = (certificates.KEY_MODE, certificates.KEY_MODE)
         for path, data, mode in (
             (self.files.key, shared.key, modes[0]),
             (self.files.certificate, shared.certificate, modes[1]),

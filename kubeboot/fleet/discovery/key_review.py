@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.state import key_advice, key_reading, verdict
 from kubeboot.actions.state.lost_keys import LostKeys
 from kubeboot.actions.state.verdict import Evidence
@@ -42,13 +43,9 @@ def read_cluster(
             raise
     # An API server with a wrong encryption key may be ready, but fails to read Secrets.
     for state in states:
-        try:
-            if found := read([state]):
-                return found
-        except errors.Interrupted:
-            raise
-        except errors.KubebootError:
-            continue
+        found = unknown.attempt(functools.partial(read, [state]))
+        if not isinstance(found, unknown.Unknown) and found is not None:
+            return found
     if refusal := key_advice.refusal(keys) if not any(each.choices for each in keys.disputes) else None:
         raise refusal
     return None

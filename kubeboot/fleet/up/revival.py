@@ -28,7 +28,7 @@ from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover, machine_state
 from kubeboot.fleet.discovery.discover import Discovery
-from kubeboot.fleet.runs import machine_preflight, run_settings
+from kubeboot.fleet.runs import machine_preflight, run_settings, server_repairs
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.results import GOOD, failure
@@ -102,6 +102,7 @@ def _plan(
     if (revival.serving or revival.refusal) and not (found.steps or keys or rejoins or must_start):
         return None
     plan = driver.plan(verdict, setup, found, waits=revival.serving is not None or own.name == run.lead.name)
+    plan = server_repairs.with_damage(plan, own.name, verdict)
     access = _connect_members(run, revival, node.name) if rejoins else task.access
     return dataclasses.replace(_with_plan(task, plan), access=access)
 
