@@ -361,7 +361,7 @@
       UnmanagedPods: No controller would recreate some evicted pods.
       WebhookDown: A required admission webhook does not respond, so pods cannot be recreated.
       PodDenied: Admission would deny a pod when it is recreated.
-      PodCannotStart: A recreated pod would lack an object that it needs, or a Node that accepts it.
+      PodCannotStart: A recreated pod would lack an object that it needs or a Node that accepts it, or an unready pod of its StatefulSet stands in its way.
       SingleWebhook: A required webhook has one ready pod, so requests are rejected while it moves.
       SingleReplica: A workload has one ready pod, and is unavailable while it moves.
       PodOutage: Some pods are down until their Node returns, because no other Node can take them, or it reboots without a drain.
