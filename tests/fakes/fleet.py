@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import functools
 import time
 from collections.abc import Iterable, Iterator
 from typing import Any, NoReturn
@@ -93,12 +92,12 @@ class Silent:
         yield
 
 
-@functools.cache
-def _shared_keys() -> dict[str, bytes]:
-    keys: dict[str, bytes] = {}
-    for group in (each for each in key_groups.GROUPS if each.public):
-        keys |= group.files(rotation_steps.new_pair(group.subject, ClusterSpec()))
-    return keys
+_KEYS = {
+    name: data
+    for group in key_groups.GROUPS
+    if group.public
+    for name, data in group.files(rotation_steps.new_pair(group.subject, ClusterSpec())).items()
+}
 
 
 @dataclasses.dataclass
@@ -246,7 +245,7 @@ class World:
             **vars(listed),
             past=Past.SERVED,
             data=StoredMembers(listed.name, "1"),
-            keys=_shared_keys(),
+            keys=_KEYS,
             settings=ClusterSpec(),
         )
 
