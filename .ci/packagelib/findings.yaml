@@ -183,6 +183,7 @@
       Unchecked-members: The cluster's machines could not be listed, so your list may lack some.
       Unit-…: This service or timer is not active.
       Address: No interface has the address by which the cluster knows this machine.
+      RuntimeData: Files of containerd's data are [missing or damaged](doctor.md#containerds-data), so it cannot create containers.
       Image-…: This image's unpacked files are damaged, so its containers cannot run.
       Drift-…: The machine or cluster differs from the configuration, so this step would make a change.
       Drift: The comparison with the configuration could not be completed.
@@ -253,6 +254,11 @@
       NoWorker: Pods are pending, because every Node is a tainted control plane.
       StorageClass-…: Claims are pending, because this StorageClass, or a default one, does not exist.
       ServicePending-…: This Service of type LoadBalancer has no external address.
+      Provisioner-…: This provisioner has created no volume for pending claims.
+      Autoscaler-…: This HorizontalPodAutoscaler gets no metrics.
+      NoController-…: This Ingress or Gateway has no address, and its class does not exist.
+      NoIssuer-…: This Ingress or Gateway asks for a certificate from an issuer that does not exist.
+      PodWaiting-…: This workload's pods [wait for something](doctor.md#waiting-objects) that their Node or the cluster lacks.
     Pod network and DNS:
       DNS: The cluster's DNS does not resolve the Service `kubernetes`.
       DNSLoop: CoreDNS forwards queries to itself.
