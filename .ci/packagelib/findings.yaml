@@ -50,13 +50,12 @@
     Swap, disks and mounts:
       Swap: Swap is on, and the kubelet's settings do not allow it.
       SwapReturns-…: This file, unit or zram device enables swap at the next boot.
-      DiskSpace-…: This directory has too little free space. It does not stop `up`, `init` or `join` on a machine that has joined.
+      DiskSpace-…: This directory's file system cannot hold the cluster, or has little room beyond that. It does not stop `up`, `init` or `join` on a machine that has joined.
       DiskPressure-…: This directory's disk is so full that the kubelet evicts pods.
       Inodes: A file system that the cluster uses has few free inodes.
       EtcdDisk: A synced write to etcd's disk takes over 10 ms. Over 100 ms is an error, but only a warning on a machine that has joined.
       Filesystem-…: containerd's directory does not support overlayfs, or etcd's is not on a local, persistent disk.
-      NoExec-…: This directory for programs is mounted `noexec`.
-      NoSuid-…: containerd's directory is mounted `nosuid`.
+      NoExec-…: This directory for programs is mounted `noexec`, or will be at the next boot.
       ReadOnly-…: This directory, which kubeboot writes to, is mounted read-only.
       MountPropagation: The root file system is not a shared mount, so containers cannot share their mounts.
       NotADirectory-…: This path must be a directory, but is a file or a dangling link.
@@ -114,6 +113,7 @@
       ResolverEmpty: The machine has no name server.
       ResolverInvalid: A name server in `/etc/resolv.conf` is not an IP address.
       ResolverLimit: The machine has more than the three name servers that pods get.
+      SearchWildcard: Every name below a search domain exists, which misdirects the pods that get this domain.
       SearchDomains: The machine has more or longer search domains than pods can have.
     Container runtime:
       Newer-…: The installed containerd or runc has a newer minor version than the one that kubeboot puts in its place.

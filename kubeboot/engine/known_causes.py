@@ -364,7 +364,8 @@ MACHINE = (
         "inotify",
         r"too many open files|inotify_init|inotify watch(es)? limit|inotify\S*add_watch\b.*no space left",
         "the limit on open files or inotify instances is reached",
-        "sysctl -w fs.inotify.max_user_instances=8192 fs.inotify.max_user_watches=1048576",
+        "sysctl -w fs.inotify.max_user_instances=8192 fs.inotify.max_user_watches=1048576; also set both in "
+        "/etc/sysctl.d/zz-local.conf",
     ),
     cause(
         "haproxy",
@@ -391,7 +392,7 @@ MACHINE = (
         "read-only",
         r"read-only file system",
         "a file system that must be writable is mounted read-only",
-        "findmnt -O ro; mount -o remount,rw POINT; if a disk error caused it, dmesg shows it",
+        "findmnt -O ro; mount -o remount,rw POINT; also correct /etc/fstab, or see dmesg for a disk error",
     ),
     cause(
         "files",
@@ -438,7 +439,7 @@ MACHINE = (
         "exec",
         rf"({_EXEC}): permission denied",
         "a binary is on a file system mounted noexec",
-        "findmnt -O noexec; mount -o remount,exec POINT",
+        "findmnt -O noexec; mount -o remount,exec POINT; also remove noexec from its line in /etc/fstab",
         cause_checks.is_noexec,
     ),
     cause(

@@ -196,6 +196,7 @@ RULES = (
     Rule("Pod-cilium-* Missing-*-cilium-*", "Addon-cilium", "cluster"),
     Rule("Hung-kube-network-policies", "NetworkPolicies"),
     Rule("Hung-coredns DNSLoop", "Pod-coredns-* Restarts-coredns-*"),
+    Rule("Unprotected-kubelet/search-domains", "SearchWildcard"),
     Rule("DNSLoop", "Resolver Drift-kubelet/resolv-conf"),
     Rule("DNSLoop", _DNS),
     Rule("Dropped-forward", "Drift-runtime/forwarding*"),
