@@ -359,7 +359,8 @@ class Machine(FakeHost):
         except Crash as crash:
             self.crashes[name] = str(crash)
             if name == "etcd":
-                self.files[self._parents(log)] = File(f"2026-01-01T00:00:00Z stderr F {crash}\n".encode())
+                now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+                self.files[self._parents(log)] = File(f"{now} stderr F {crash}\n".encode())
             return
         if name == "etcd":
             self.files.pop(log, None)

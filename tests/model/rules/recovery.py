@@ -122,7 +122,7 @@ def recover_quorum(op: Operator, cluster: Cluster) -> None:
     _clean_up(op, cluster)
 
 
-@rule("up", when=lambda cluster: _runs_etcd(cluster) and cluster.is_converged, weight=3)
+@rule("up", "etcd set-aside", when=lambda cluster: _runs_etcd(cluster) and cluster.is_converged, weight=3)
 def repair_a_member(op: Operator, cluster: Cluster) -> None:
     """A member loses its manifest, or its data if the others keep a quorum."""
     if op.estate.switched_off(cluster.members) or cluster.in_transit:
@@ -130,7 +130,10 @@ def repair_a_member(op: Operator, cluster: Cluster) -> None:
     machine = op.centre[op.pick(cluster.etcd_members)]
     path = "/var/lib/etcd/member" if len(cluster.etcd_members) > 2 and op.chance(0.5) else _ETCD_MANIFEST
     op.log.append(f"{machine.name} loses {path}")
-    machine.remove(path) if path == _ETCD_MANIFEST else machine.remove_tree(path)
+    if path != _ETCD_MANIFEST and machine.name == max(cluster.etcd_members):
+        op.centre.run("etcd set-aside --yes", on=machine.name).require_success()
+    else:
+        machine.remove(path) if path == _ETCD_MANIFEST else machine.remove_tree(path)
     for program in machine.running(Etcd):
         machine.end(program)
     op.centre.wait()
