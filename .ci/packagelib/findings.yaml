@@ -221,6 +221,7 @@
       EtcdDisputed: The machines hold different etcd clusters, and no restore or recovery explains that.
       EtcdDropped: The machine has the data of a member that was dropped. Set that aside, so that it can join again.
       EtcdDamaged: A member cannot start with its data. `up` sets that aside, and replaces the member.
+      SharedKey: A machine's CA or key is damaged or outdated, or nothing shows which machine has the cluster's.
       OtherRun: The API is down while another run has locked a machine.
       EtcdLearner: A member is joining etcd, or its join did not finish.
       EtcdData: etcd waits, because its data is missing, not mounted or outdated.

@@ -133,7 +133,7 @@ class Operator:
         for name in _names(rf"copy [^`;]* back to {_NAMES}", hint):
             for path in dict.fromkeys(re.findall(r"/etc/kubernetes/[\w./-]+\w", problem["message"] + hint)):
                 self.cluster[name].write(path, self.backup[name].content(path), 0o600)
-            if "needs a reboot" in hint:
+            if name in _names(f"reboot {_NAMES}", hint):
                 self.cluster[name].power_off()
                 self.cluster[name].power_on()
             yield self._note(f"copied files to {name}")

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.slow
 EXCEPTIONS = {
     "it is printed only after the user has passed the flag": (
         "actions.machine.cluster_access.read_file --kubeconfig",
+        "actions.state.key_advice.choose --keys-from",
         "cli.cluster_selection.Selection --limit",
         "cli.command._require_no_effect --dry-run",
         "components.optional_addons.removal.DeleteVolumes --delete-volumes",
@@ -35,6 +36,7 @@ EXCEPTIONS = {
     "it completes a command from another string": (
         "actions.doctor.packet_filters.bypassed_tables --open-firewall",
         "actions.etcd.space.RoomAdvice --config",
+        "fleet.runs.health.advise --force",
         "fleet.upgrade.later_minors._bundle_command --also-version",
         "kube.records.rotation_record.Rotation --undo",
     ),

@@ -9,7 +9,7 @@ from kubeboot.actions.state import former_versions
 from kubeboot.actions.state.holding import Holding
 from kubeboot.components.control_plane import api_server_pause, static_pod
 from kubeboot.components.control_plane.control_plane_pods import API_SERVER
-from kubeboot.components.credentials import certificates
+from kubeboot.components.credentials import certificates, key_replacement
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.engine import journal, last_working
 from kubeboot.engine.edits import fingerprints
@@ -19,6 +19,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import inspect, profiles
 from kubeboot.plans import revival
 from kubeboot.plans.revival import Damage
@@ -69,6 +70,8 @@ def _read(whole: Plan, host: HostView, *, has_moved: bool) -> Damage:
 
 def _is_damaged(host: HostView, path: str, written: journal.Written) -> bool:
     """A file without a recorded fingerprint counts as intact unless it is empty."""
+    if path.startswith(MANIFEST_DIR) and key_replacement.is_pending(host.read(path)):
+        return True
     stat, known = host.stat(path), {version.fingerprint for version in written.get(path, ())}
     return stat is None or not stat.size or bool(known and fingerprints.of_file(host, path) not in known)
 

@@ -73,7 +73,7 @@ class EnsureSharedPair(Step):
 
 def _differs(view: View, what: str, paths: Sequence[str]) -> Blocked:
     """Only `up` can judge the keys of a server. Other machines may have the last copy of someone's key."""
-    hint = "run `kubeboot up` without --limit, which compares the keys of all machines with the cluster"
+    hint = "run `kubeboot up` for all machines, which compares their keys with the cluster"
     if not any(map(view.host.stat, (API_SERVER, local_member.manifest_path(local_member.ETCD)))):
         moves = (f"`sudo mv {path} {path}.replaced`" for path in paths if view.host.stat(path))
         hint = (
