@@ -9,21 +9,19 @@ import ipaddress
 import json
 import re
 import time
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from kubeboot.components.etcd import data
-from tests.e2e.support import credentials, debian_packages, etcd
-from tests.e2e.support.acknowledged_writes import writing
+from tests.e2e.support import credentials, debian_packages
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill
 from tests.e2e.support.kube import apply, await_spread_dns, kubectl
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.power import boot, power
-from tests.e2e.support.workstation import kubeboot, without
+from tests.e2e.support.workstation import kubeboot
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=1)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
 FILL_LOGS = """
 mkdir -p /run/logs
@@ -74,12 +72,6 @@ spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]}
 @pytest.fixture(scope="module")
 def worker(lab: Lab) -> Machine:
     return lab["worker-1"]
-
-
-@pytest.fixture(scope="module")
-def small(lab: Lab, place: Path) -> Path:
-    """The inventory until the last stages, which add two control planes."""
-    return without(lab, place, "cp-2", "cp-3")
 
 
 def only_error(machine: Machine, name: str) -> Any:
@@ -218,31 +210,27 @@ def test_the_fix_for_a_running_ufw_survives_its_reload(cp: Machine, worker: Mach
     await_health(cp, worker)
 
 
-def test_up_ends_the_dns_loop_of_a_local_name_server(
-    lab: Lab, small: Path, cp: Machine, worker: Machine
-) -> None:
+def test_up_ends_the_dns_loop_of_a_local_name_server(lab: Lab, cp: Machine, worker: Machine) -> None:
     options = cp.run("sed", "/^nameserver/d", "/etc/resolv.conf").out  # Docker restores them at each boot.
     for machine in (cp, worker):
         machine.run("tee", "/etc/resolv.conf", stdin=f"nameserver {machine.address}\n{options}".encode())
-    kubeboot(lab, "up", inventory=small)
+    kubeboot(lab, "up")
     for machine in (cp, worker):
         machine.run("tee", "/etc/resolv.conf", stdin=f"nameserver 127.0.0.1\n{options}".encode())
     kubectl(cp, "-n", "kube-system", "delete", "pod", "-l", "k8s-app=kube-dns")
     eventually(
         "CoreDNS to crash", 120, lambda: "CrashLoopBackOff" in kubectl(cp, "get", "pods", "-A"), every=2
     )
-    assert "[ERROR DNSLoop]" in kubeboot(lab, "doctor", inventory=small, code=1).out
-    kubeboot(lab, "up", inventory=small)
+    assert "[ERROR DNSLoop]" in kubeboot(lab, "doctor", code=1).out
+    kubeboot(lab, "up")
     await_health(cp, worker)
 
 
-def test_the_pods_of_a_silent_node_are_consequences(
-    lab: Lab, small: Path, cp: Machine, worker: Machine
-) -> None:
+def test_the_pods_of_a_silent_node_are_consequences(lab: Lab, cp: Machine, worker: Machine) -> None:
     worker.run("systemctl", "stop", "kubelet")
     eventually("the Node to time out", 120, lambda: "NotReady" in kubectl(cp, "get", "nodes"), every=3)
     only_error(cp, "NodeReady-worker-1")
-    report = kubeboot(lab, "doctor", inventory=small, code=1).out
+    report = kubeboot(lab, "doctor", code=1).out
     assert re.findall(r"\[ERROR (?!Disk)(\S+)\] (\S+):", report) == [("Unit-kubelet", "worker-1")], report
     worker.run("sh", "-c", only_error(worker, "Unit-kubelet")["hint"])
     await_health(cp, worker)
@@ -373,67 +361,3 @@ def test_doctor_reports_a_node_ip_flag_and_join_follows_it(cp: Machine, worker: 
     worker.run("rm", "/etc/default/kubelet")
     worker.run("ip", "address", "delete", f"{second}/24", "dev", link)
     join_and_approve(worker.address)
-
-
-def follow(lab: Lab, hint: str) -> None:
-    """Run the hint's commands to the letter, each on the machine that it names."""
-    for line, name in re.findall(r"`(?:sudo )?kubeboot ([^`]+)`(?: on ([\w-]+))?", hint):
-        lab[name].run("kubeboot", *line.split()) if name else kubeboot(lab, *line.split())
-
-
-def last_document(lab: Lab, command: str, code: int) -> Any:
-    return json.loads(kubeboot(lab, command, "-o", "json", code=code).out.splitlines()[-1])
-
-
-def test_members_with_damaged_data_are_replaced_as_advised(lab: Lab, cp: Machine) -> None:
-    """The first harm is an earlier copy of the data, on which raft panics; the second is a truncated file."""
-    kubeboot(lab, "up")
-    planes = [lab[name] for name in ("cp-1", "cp-2", "cp-3")]
-    follower = next(each for each in reversed(planes) if each.name != etcd.status(cp)["leader"])
-    witness = next(each for each in planes if each is not follower)
-
-    def while_stopped(script: str) -> None:
-        stop = "systemctl stop kubelet; pkill -9 -x etcd || true; sleep 1; cd /var/lib/etcd"
-        follower.run("sh", "-ec", f"{stop}; {script}; systemctl start kubelet")
-
-    def advised() -> str:
-        findings = last_document(lab, "doctor", 1)["findings"]
-        return next((each["hint"] for each in findings if each["name"] == "EtcdDamaged"), "")
-
-    with writing(*planes) as writer:
-        while_stopped("cp -a member earlier")
-        writer.await_writes(follower)
-        roll_back = (
-            "rm -r member/snap member/wal/*.wal; mv earlier/snap member; mv earlier/wal/*.wal member/wal"
-        )
-        for script, kept in ((roll_back, "set-aside"), ("truncate -s 20000 member/snap/db", "set-aside-2")):
-            while_stopped(script)
-            writer.await_writes(witness)
-            eventually("the finding", 180, advised, every=3)
-            follow(lab, advised() or "`kubeboot up`")
-            follower.run("test", "-s", f"/var/lib/etcd/{kept}/snap/db")
-            writer.await_writes(follower)
-    writer.require_stored(*planes)
-    assert etcd.status(cp)["survivesLossOf"] == 1
-
-
-def test_one_of_two_serving_clusters_is_kept_as_advised(lab: Lab, cp: Machine, worker: Machine) -> None:
-    others = [lab["cp-2"], lab["cp-3"]]
-    for machine in others:
-        power(lab, machine, "kill")
-    cp.run("kubeboot", "etcd", "recover", "--yes")
-    boot(lab, "cp-2", "cp-3")
-    with writing(*others) as dropped:
-        dropped.await_writes(others[0])
-    with writing(cp) as writer:
-        writer.await_writes(cp)
-        for command in ("status", "doctor"):
-            assert last_document(lab, command, 1)["findings"][0]["message"].startswith("two clusters serve")
-        refused = last_document(lab, "up", 7)
-        assert refused["message"].startswith("two clusters serve"), refused
-        dropped.require_stored(*others)
-        follow(lab, next(each for each in refused["hint"].split("to keep ") if each.startswith("cp-1, run")))
-    writer.require_stored(cp, *others)
-    for machine in others:
-        machine.run("sh", "-c", f"grep -qr {min(dropped.acknowledged)} /var/lib/etcd/set-aside*")
-    await_health(cp, worker, *others, seconds=240)

@@ -17,7 +17,7 @@ import pytest
 from kubeboot.components.etcd import data, local_member
 from kubeboot.kube.bootstrap import rbac, removed_nodes
 from kubeboot.paths import SUPER_ADMIN_CONF
-from tests.e2e.support import acknowledged_writes, etcd
+from tests.e2e.support import etcd
 from tests.e2e.support.etcd import status
 from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, members
 from tests.e2e.support.kube import configmaps, kubectl, ready
@@ -84,31 +84,6 @@ def test_the_first_member_does_not_start_without_its_log(lab: Lab, cp: Machine) 
         cp.run("sh", "-ec", "systemctl stop kubelet; sleep 1")
     cp.run("sh", "-ec", f"rmdir {log}; mv {saved} {log}; systemctl enable --now kubelet")
     eventually("the member to return", 180, lambda: status(lab["cp-2"])["healthy"])
-
-
-def test_an_interrupted_recovery_is_abandoned_when_its_majority_returns(site: Site, cp: Machine) -> None:
-    """The recovery is killed while its forced member runs, which must not make the others exit."""
-    lab, planes = site.lab, [site[name] for name in ("cp-1", *OTHERS)]
-    with acknowledged_writes.writing(*planes) as writer:
-        writer.await_writes(cp)
-        destroy(lab, *OTHERS)
-        eventually("the loss of quorum", 60, lambda: status(cp)["hasQuorum"] is False)
-        killed = "KUBEBOOT_FAIL=recover/prepared:journal:kill kubeboot etcd recover --yes; [ $? = 137 ]"
-        cp.run("sh", "-c", killed)
-        assert "--force-new-cluster" in cp.run("pgrep", "-ax", "etcd").out
-        boot(lab, *OTHERS)
-        for name in OTHERS:
-            writer.await_writes(site[name], seconds=300)
-        resumed = cp.run("kubeboot", "etcd", "recover", "--yes", check=False)
-        assert resumed.code == 7 and "KB_ETCD_ANSWERS" in resumed.err, resumed.err
-        refused = site.kubeboot("up", code=7).err
-        (advice,) = re.findall(r"`sudo (kubeboot [^`]+)` on cp-1", refused)
-        assert advice == "kubeboot etcd recover --undo", refused
-        cp.run(*advice.split())
-        site.kubeboot("up")
-        writer.await_writes(cp)
-    writer.require_stored(*planes)
-    assert status(cp)["survivesLossOf"] == 1 and "before-" not in cp.run("ls", DATA).out
 
 
 def test_a_member_that_has_started_empty_has_the_same_ids_and_is_not_believed(

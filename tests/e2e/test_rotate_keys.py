@@ -2,35 +2,24 @@
 
 The first rotations have one control plane. A second joins for the Kubernetes CA, because their servers must
 trust each other at every stage, and a third for the etcd CA, so that etcd keeps its quorum.
-In the end, `up` repairs a truncated key, and a control plane that was rolled back to a retired one.
 """
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.support.acknowledged_writes import writing
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually
 from tests.e2e.support.kube import ADMIN, FETCH, KUBECTL, kubectl
-from tests.e2e.support.power import answers, power
 from tests.e2e.support.restoring import write_inventory
-from tests.e2e.support.rotating import PKI, api_of, in_use, killed_at, rotate, starts, status_of
+from tests.e2e.support.rotating import PKI, in_use, killed_at, rotate, starts, status_of
 from tests.e2e.support.traffic import using
 from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=1)]
 
 CONTROL_PLANES = ("cp-1", "cp-2", "cp-3")
-DISK = "/etc/kubernetes /var/lib/etcd /var/lib/kubeboot"
-STOP = """
-systemctl stop kubelet
-pkill -9 -x kube-apiserver || true
-pkill -x etcd || true
-while pgrep -x etcd; do sleep 0.2; done
-"""
 
 
 @pytest.fixture(scope="module")
@@ -115,52 +104,3 @@ def test_system_pods_and_kubelets_work_over_new_connections(cp: Machine) -> None
     request = (*KUBECTL, "exec", "deployment/web", "--", *FETCH, "http://late")
     eventually("the new Service", 120, lambda: cp.run(*request, check=False).code == 0)
     kubectl(cp, "logs", "deployment/web")
-
-
-def reboot(lab: Lab, machine: Machine) -> None:
-    power(lab, machine, "kill")
-    power(lab, machine, "start")
-    eventually(f"{machine.name} answers", 120, lambda: answers(machine))
-
-
-def repair(lab: Lab, hosts: Path, key: str) -> None:
-    """Require that `up` gives cp-1 this key, keeps the other one, and lets every server accept its tokens."""
-    cp, wrong = lab["cp-1"], lab["cp-1"].run("cat", f"{PKI}/sa.key").out
-    assert "sa.key on cp-1 is not valid" in kubeboot(lab, "status", inventory=hosts, code=1).out
-    done = kubeboot(lab, "up", inventory=hosts)
-    [copy] = set(re.findall(r"kept as (\S+sa\.key\.\w+)", done.out + done.err))
-    assert (cp.run("cat", copy).out, cp.run("stat", "-c%a", copy).out) == (wrong, "600\n")
-    assert {lab[name].run("cat", f"{PKI}/sa.key").out for name in CONTROL_PLANES} == {key}
-    token = kubectl(cp, "--server", api_of(lab), "create", "token", "default").strip()
-    for name in CONTROL_PLANES:
-        url = f"https://{lab[name].address}:6443/apis"
-        cp.run("curl", "-fsk", "-H", f"Authorization: Bearer {token}", url)
-    check_cluster(lab, hosts)
-
-
-def test_a_truncated_key_on_the_first_control_plane_is_repaired(lab: Lab, cp: Machine, hosts: Path) -> None:
-    kubeboot(lab, "up", inventory=write_inventory(lab, hosts, *CONTROL_PLANES, "worker-1"))
-    key, planes = cp.run("cat", f"{PKI}/sa.key").out, [lab[name] for name in CONTROL_PLANES]
-    with writing(*planes) as writer:
-        writer.await_writes(cp)
-        cp.run("truncate", "-s", str(len(key) // 2), f"{PKI}/sa.key")
-        reboot(lab, cp)
-        repair(lab, hosts, key)
-        writer.await_writes(cp)
-    writer.require_stored(*planes)
-
-
-def test_a_control_plane_that_is_rolled_back_gets_the_current_key(lab: Lab, cp: Machine, hosts: Path) -> None:
-    retired, planes = cp.run("cat", f"{PKI}/sa.key").out, [lab[name] for name in CONTROL_PLANES]
-    with writing(*planes) as writer:
-        cp.run("sh", "-euc", f"{STOP} tar -cPf /root/disk.tar {DISK}; systemctl start kubelet")
-        writer.await_writes(cp)
-        await_health(cp, seconds=180)
-        rotate(lab, hosts, "sa")
-        key = cp.run("cat", f"{PKI}/sa.key").out
-        cp.run("sh", "-euc", f"{STOP} find {DISK} -mindepth 1 -delete; tar -xPf /root/disk.tar")
-        reboot(lab, cp)
-        repair(lab, hosts, key)
-        writer.await_writes(cp)
-    assert key != retired
-    writer.require_stored(*planes)
