@@ -158,7 +158,7 @@ def read(host: HostView, facts: Facts, listed: Listed, peer: Holding | None = No
     if stored and stored.damage:
         damage = Damage(stored.damage, stored.id)
     elif stored and found.programs[ETCD] is Program.STARTING:
-        damage = member_damage.find_reported(host, stored.id)
+        damage = member_damage.find_reported(host, found.data_dir, stored.id)
     return dataclasses.replace(
         found,
         data=stored if not damage or damage.is_relative else None,

@@ -7,6 +7,7 @@ import re
 
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import live_database, local_member, stored_members
+from kubeboot.config.versions import numbers
 from kubeboot.host import last_words, pod_logs
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line
@@ -27,6 +28,8 @@ _CORRUPT = re.compile(
 )
 _DISAGREES = re.compile(r"tocommit(\(\d+\))? is out of range|found data inconsistency with peers")
 """raft panics at a heartbeat if the leader knows that the member has stored entries which it now lacks."""
+_TOO_OLD = re.compile(r'invalid downgrade;.*"determined-cluster-version":"([\d.]+)"')
+"""etcd panics before it stores a version that is newer than its own."""
 _SURROUNDINGS = re.compile(
     r"no space left|disk quota|permission denied|read-only file system|too many open files|"
     r"cannot allocate memory|input/output error"
@@ -59,12 +62,18 @@ def find(host: HostView, data_dir: str) -> Damage | None:
             return Damage(f"{path} is missing", member_id)
     except etcd_snapshot.InvalidDatabase as error:
         return Damage(str(error), member_id)
-    return find_reported(host, member_id)
+    return find_reported(host, data_dir, member_id)
 
 
-def find_reported(host: HostView, member_id: str) -> Damage | None:
+def find_reported(host: HostView, data_dir: str, member_id: str) -> Damage | None:
     """Return the damage with which a member keeps crashing, although the heads of its files are intact."""
-    return from_log(_read_last_words(host, member_id), member_id) if keeps_failing(host) else None
+    text = _read_last_words(host, member_id) if keeps_failing(host) else ""
+    if newer := _TOO_OLD.search(text):
+        # If its own data has the newer version, only the manifest is outdated.
+        own = stored_members.read_version(host, data_dir)
+        if own and numbers(own)[:2] < numbers(newer[1])[:2]:
+            return Damage(f"it is from before the upgrade to etcd {newer[1]}", member_id)
+    return from_log(text, member_id)
 
 
 def keeps_failing(host: HostView) -> bool:

@@ -46,7 +46,10 @@ class Etcd(Program):
         if self._lacks_entries():
             raise Crash("panic: tocommit is out of range. Was the raft log corrupted, truncated, or lost?")
         if self.minor < self.store.version:
-            raise Crash(f"version {self.minor} cannot read data of version {self.store.version}")
+            raise Crash(
+                '{"level":"panic","msg":"invalid downgrade; server version is lower than determined cluster '
+                f'version","determined-cluster-version":"{self.store.version}"}}'
+            )
         if self.minor > "3.6" and self.store.has_v2_requests:
             raise Crash("panic: unmarshal should never fail (proto: cannot parse invalid wire-format data)")
         if "force-new-cluster" in self.flags and len(self.store.members) > 1:
