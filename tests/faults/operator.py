@@ -13,7 +13,7 @@ from typing import Any
 from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import Cluster, Report
 from tests.fakes.datacentre.etcd import Etcd
-from tests.fakes.entries import File
+from tests.fakes.entries import File, below
 from tests.faults.damage import OFF, SHARED, SNAPSHOT, Case, members
 from tests.faults.writer import Writer, quorums
 
@@ -131,7 +131,8 @@ class Operator:
             self._flags += f" {flag}"
             yield self._note(flag)
         for name in _names(rf"copy [^`;]* back to {_NAMES}", hint):
-            for path in dict.fromkeys(re.findall(r"/etc/kubernetes/[\w./-]+\w", problem["message"] + hint)):
+            named = tuple(re.findall(r"/etc/kubernetes/[\w./-]+\w", f"{problem['message']} {hint}"))
+            for path in (each for each in self.backup[name].files if below(each, named)):
                 self.cluster[name].write(path, self.backup[name].content(path), 0o600)
             if name in _names(f"reboot {_NAMES}", hint):
                 self.cluster[name].power_off()
@@ -153,7 +154,9 @@ class Operator:
             assert quorums(self.cluster.centre) or not working, "the advice has ended a working quorum"
         hint = hint.replace("a machine that runs etcd", members(self.case.shape)[0])
         for name, line in () if shell else _commands(hint.partition("; if nothing")[0]):
-            report = self._run(name, line if "save" in line else f"{line.replace('latest', SNAPSHOT)} --yes")
+            report = self._run(
+                name, line if "snapshot save" in line else f"{line.replace('latest', SNAPSHOT)} --yes"
+            )
             yield line
             has_changed = self.case.kills and self.case.returns_meanwhile
             assert report.code in (0, KILLED) or not name or has_changed, "the advice has failed"

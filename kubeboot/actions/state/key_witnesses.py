@@ -23,7 +23,7 @@ class _Weight(enum.Enum):
     PROOF = enum.auto()
     """All of them are wrong."""
     USE = enum.auto()
-    """They are wrong unless kubeboot wrote them: the witness itself may be damaged or restored."""
+    """They are wrong unless kubeboot wrote them or an earlier witness knows them: this may be outdated."""
     HINT = enum.auto()
     """Nothing."""
 
@@ -50,18 +50,20 @@ UNCONFIRMED = "kubeboot did not write it, and nothing shows that the cluster use
 def hear(group: Group, versions: Sequence[KeyPair], peers: Sequence[Holding], usage: Usage) -> Hearing:
     """Narrow the versions down, witness by witness. Witnesses that contradict each other decide nothing."""
     left, objections, proven = list(versions), dict[KeyPair, str](), set[KeyPair]()
+    used = set[KeyPair]()
     for witness in _witnesses(group, versions, peers, usage):
         supported = [each for each in versions if each not in proven and witness.supports(each)]
         if not supported and witness.weight is _Weight.HINT:
             continue
         if not supported and witness.weight is _Weight.USE:
-            if any(is_written(group, each, peers) for each in left):
+            if any(each in used or is_written(group, each, peers) for each in left):
                 continue
         elif supported and witness.weight is not _Weight.PROOF and not any(map(supported.__contains__, left)):
             possible = (*left, *supported)
             return Hearing(possible, {v: text for v, text in objections.items() if v not in possible})
         objections |= {each: witness.objection for each in left if each not in supported}
         left = [each for each in left if each in supported]
+        used.update(left if witness.weight is _Weight.USE else ())
         if witness.weight is _Weight.PROOF or not left:
             proven |= {*versions} - {*supported}
     return _by_their_pairs(group, left, objections, peers)

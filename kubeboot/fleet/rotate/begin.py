@@ -99,7 +99,7 @@ def _record_and_pairs(run: FleetRun, options: RotateOptions) -> tuple[Rotation, 
     if pairs is None and not current.has_begun("clean"):
         raise errors.KubebootError(
             f"no control plane has the copies of {current.subject} in {rotation_steps.DIRECTORY}",
-            hint="restore that directory on one of them from a backup, then run the same command again",
+            hint=f"copy that directory back to {run.lead.name} from a backup, and repeat the command",
             reason="KB_PKI",
         )
     return current, pairs

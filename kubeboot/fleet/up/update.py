@@ -179,7 +179,7 @@ class ClusterUpdate:
             run.results.without_failed(new_members),
             reinstalled,
             run.disruptions.guard.is_unfinished,
-            {each.name for each in run.verdict.emptied},
+            {each.name: each.is_down for each in run.verdict.emptied},
         )
         problem = self._refused_member() or self._announce_endpoint() or self._import_images()
         broken = {task.on for task in self._changes.values() if task.is_down or _is_broken(task)}
@@ -428,14 +428,18 @@ def _waves(
     new_members: Mapping[str, Task],
     reinstalled: Container[str],
     is_unfinished: Callable[[str], bool],
-    emptied: Container[str],
+    emptied: Mapping[str, bool],
 ) -> Iterator[list[Task]]:
     """Return groups of tasks that run in parallel. Only workers change together, after a first one.
 
     Servers that are down come first, and those without data after them: etcd accepts a new member only while
-    all others run. Reinstalled etcd machines and broken machines follow.
+    all others run. `emptied` says which of these have stopped, because the others are still needed for the
+    quorum. Reinstalled etcd machines and broken machines follow.
     """
-    down = sorted((task for task in changes.values() if task.is_down), key=lambda task: task.name in emptied)
+    down = sorted(
+        (task for task in changes.values() if task.is_down),
+        key=lambda task: (task.name in emptied, not emptied.get(task.name)),
+    )
     tasks = sorted(
         (task for task in changes.values() if not task.is_down), key=lambda task: not _is_broken(task)
     )

@@ -98,7 +98,10 @@ def _publish_api_servers(store: Store, servers: list[ApiServer]) -> None:
         store.delete("masterleases", address)
     for address in addresses:
         store.ensure("v1", "MasterLease", {"name": address}, cluster=store.id)
-    authorities = {flag: servers[0].file(flag).decode() for flag in _AUTHORITIES}
+    bundles = {flag: servers[0].file(flag) for flag in _AUTHORITIES}
+    if any(data and b"-----END " not in data for data in bundles.values()):
+        return  # A server keeps the last bundle that it could parse.
+    authorities = {flag: data.decode() for flag, data in bundles.items()}
     store.ensure(
         "v1",
         "ConfigMap",
