@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import functools
 import re
+import time
 
 import pytest
 
 from kubeboot.components.credentials import shared_certs
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connected import ConnectedMachine
+from kubeboot.host.api import HostTarget
+from kubeboot.inventory.model import Machine
 from kubeboot.pki import build, kubeconfig, pem
 from tests.fakes.datacentre import disks
 from tests.fakes.datacentre.centre import KILLED
@@ -89,6 +94,20 @@ def require_healthy(cluster: Cluster, keys: dict[tuple[str, str], bytes]) -> Non
             not each.key or each.key in server.keys for each in server.store.tables["secrets"].values()
         )
         assert server.key_ids == cluster["cp-1"].programs["kube-apiserver"].key_ids
+
+
+def test_a_control_plane_that_responds_late_is_compared_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, log_in = created(THREE), Connector._log_in
+    keys = keys_of(cluster)
+    harm(cluster, "cp-3", "cut", "sa.key")
+
+    def slowly(self: Connector, machine: Machine, host: HostTarget) -> ConnectedMachine:
+        time.sleep(5 if machine.name == "cp-3" else 0)  # The data centre's clock is virtual.
+        return log_in(self, machine, host)
+
+    monkeypatch.setattr(Connector, "_log_in", slowly)
+    assert "cp-3 has responded late" in cluster.run("up").require_success().text
+    require_healthy(cluster, keys)
 
 
 DAMAGE = [

@@ -102,6 +102,9 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
             return self._connect(machine)
         return _with_current_roles(machine, connecting.result())
 
+    def has_connected(self, name: str) -> bool:
+        return name in self._latest
+
     def reuse(self, machine: Machine) -> ConnectedMachine:
         """Return the machine as it was last connected, or connect to it if it has not been."""
         return _with_current_roles(machine, self._latest.get(machine.name) or self.connect(machine))

@@ -487,6 +487,7 @@ def discover(
     etcd = connector.connect_all(inventory.with_role("etcd"))
     wait(reading.values(), return_when=FIRST_COMPLETED)
     wait(reading.values(), GRACE)
+    wait([future for name, future in reading.items() if connector.has_connected(name)])
     while missing := [machine for machine in planes if not reading[machine.name].done()]:
         with waiting.probing():  # `_evaluate` confirms a failure.
             existing = first_ready_api(_finished(reading), read_foreign)

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager
 
 from kubeboot import errors, retries, unknown
 from kubeboot.actions.machine.run_plan import interruptible
-from kubeboot.engine.events import Emit, HostFinished
+from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import Connector
 from kubeboot.fleet.discovery.moved_together import MovedTogether
@@ -28,7 +28,7 @@ from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.request import check_request
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.start import examine, start_revival, start_run
+from kubeboot.fleet.runs.start import Examined, examine, start_revival, start_run
 from kubeboot.fleet.up import address_checks, moved_members, revival, server_lists
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
@@ -57,22 +57,39 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
             moved_members.correct(moved, runner)
             read = functools.partial(read, corrected=True)
             examined = read()
-        run = start_revival(examined) if examined.is_down or examined.needs_mending else start_run(examined)
-        repaired: tuple[HostFinished, ...] = ()
-        while (found := run.revival) is not None:
-            with _admitting(repaired):
-                if (results := revival.revive(run, found)) is None:
-                    return _continued(run, repaired).finish(start)
-            with _admitting(repaired := (*repaired, *results)):
-                if found.refusal:
-                    raise found.refusal
-                examined = read(moved=run.moved)
-                # Single machines are repaired once, and also after the API server has come back.
-                mends = found.serving is None and examined.needs_mending and not examined.is_down
-                run = start_revival(examined) if mends else start_run(examined)
+        try:
+            return _repair_and_update(examined, read, (), start)
+        except _LateServer as late:
+            emit(Notice("info", f"{late} has responded late; comparing it with the other machines"))
+            return _repair_and_update(read(), read, late.changed, start)
+
+
+class _LateServer(Exception):
+    """A control plane needs changes, but the verdict has not waited for it, and may have missed damage."""
+
+    def __init__(self, name: str, results: Iterable[HostFinished]) -> None:
+        super().__init__(name)
+        self.changed = tuple(each for each in results if each.state == "changed")
+
+
+def _repair_and_update(
+    examined: Examined, read: Callable[..., Examined], repaired: tuple[HostFinished, ...], start: float
+) -> FleetResult:
+    run = start_revival(examined) if examined.is_down or examined.needs_mending else start_run(examined)
+    while (found := run.revival) is not None:
         with _admitting(repaired):
-            run = _create_or_update(_continued(run, repaired), lambda: start_run(read()))
-            return dataclasses.replace(run.finish(start), administrators=_administrators(run))
+            if (results := revival.revive(run, found)) is None:
+                return _continued(run, repaired).finish(start)
+        with _admitting(repaired := (*repaired, *results)):
+            if found.refusal:
+                raise found.refusal
+            examined = read(moved=run.moved)
+            # Single machines are repaired once, and also after the API server has come back.
+            mends = found.serving is None and examined.needs_mending and not examined.is_down
+            run = start_revival(examined) if mends else start_run(examined)
+    with _admitting(repaired):
+        run = _create_or_update(_continued(run, repaired), lambda: start_run(read()))
+        return dataclasses.replace(run.finish(start), administrators=_administrators(run))
 
 
 def _administrators(run: FleetRun) -> str:
@@ -127,6 +144,8 @@ def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:
                 update.plan_machines()
                 with update.joining_new_workers() as (turns, answers):
                     update.find_changes(turns, answers)
+                if late := update.find_late_server():
+                    raise _LateServer(late, run.final_results())
                 update.lock_machines()
                 update.install_packages()
                 update.roll_out_changes()

@@ -149,6 +149,12 @@ class ClusterUpdate:
         members = {name: task for name, task in self._tasks.items() if task.is_member}
         self._changes |= machine_changes.find_changes(self._run, members, answers, self._cluster)
 
+    def find_late_server(self) -> str | None:
+        """Return a control plane that needs changes, and has connected after the cluster was examined."""
+        early = self._run.discovered.failures
+        late = (each.name for each in self._run.verdict.evidence.unread if each.name not in early)
+        return next((name for name in late if name in self._changes), None)
+
     def lock_machines(self) -> None:
         """Lock the machines that will change against other runs."""
         tasks = self._run.results.without_failed({**self._changes, **self._new})
