@@ -20,7 +20,7 @@ from kubeboot.components.control_plane.control_plane_pods import (
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.credentials import key_replacement, shared_certs
 from kubeboot.components.credentials.certificates import EnsureCertificate
-from kubeboot.components.credentials.kubeconfigs import EnsureComponentKubeconfig
+from kubeboot.components.credentials.kubeconfigs import EnsureComponentKubeconfig, EnsureStandaloneKubeconfig
 from kubeboot.components.etcd import data, joining_member, member_wait, stacked_etcd
 from kubeboot.components.kubelet import checkpoints, kubeconfig
 from kubeboot.components.rotation.rotation_steps import RestoreWithChain
@@ -107,6 +107,8 @@ def files(whole: Plan) -> dict[str, str]:
             paths[step.id] = step.pod.path
         elif isinstance(step, EnsureComponentKubeconfig):
             paths[step.id] = step.path
+        elif isinstance(step, EnsureStandaloneKubeconfig):
+            paths[step.id] = step.identity.path
         elif step.id == "kubeconfig/kubelet":
             paths[step.id] = kubeconfig.PATH
         elif step.id in (*API_SERVER_FILES, *_OTHER_FILES) or step.id.startswith(("runtime/", "kubelet/")):

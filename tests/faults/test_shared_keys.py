@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
-import time
+import threading
 
 import pytest
 
@@ -14,9 +14,9 @@ from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.api import HostTarget
 from kubeboot.inventory.model import Machine
 from kubeboot.pki import build, kubeconfig, pem
-from tests.fakes.datacentre import disks
+from tests.fakes.datacentre import disks, threads
 from tests.fakes.datacentre.centre import KILLED
-from tests.fakes.datacentre.clusters import Cluster, created
+from tests.fakes.datacentre.clusters import Cluster, at, created
 from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.faults.damage import make_cold
 from tests.variants import long
@@ -97,16 +97,18 @@ def require_healthy(cluster: Cluster, keys: dict[tuple[str, str], bytes]) -> Non
 
 
 def test_a_control_plane_that_responds_late_is_compared_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster, log_in = created(THREE), Connector._log_in
+    cluster, log_in, is_checking = created(THREE), Connector._log_in, threading.Event()
     keys = keys_of(cluster)
     harm(cluster, "cp-3", "cut", "sa.key")
 
     def slowly(self: Connector, machine: Machine, host: HostTarget) -> ConnectedMachine:
-        time.sleep(5 if machine.name == "cp-3" else 0)  # The data centre's clock is virtual.
+        assert machine.name != "cp-3" or is_checking.wait(60)
         return log_in(self, machine, host)
 
     monkeypatch.setattr(Connector, "_log_in", slowly)
-    assert "cp-3 has responded late" in cluster.run("up").require_success().text
+    monkeypatch.setattr(threads, "_READING_POOLS", ())
+    report = cluster.run("up", listen=at("checking", is_checking.set, "cp-1")).require_success()
+    assert "cp-3 has responded late" in report.text
     require_healthy(cluster, keys)
 
 
