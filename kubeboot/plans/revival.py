@@ -10,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.control_plane import api_server_pause, stuck_pods
 from kubeboot.components.control_plane.control_plane_pods import (
     API_SERVER,
     CONFIG_STEPS,
@@ -149,12 +149,13 @@ def plan(
     kept = whole.only(lambda step: is_needed(step) and step.id not in unwanted)
     steps = _with_indirect_requirements(kept.steps, whole)
     kept = dataclasses.replace(kept, steps=tuple(_adapted(steps, damage, rolls_back=rolls_back)))
+    kept = stuck_pods.add_steps(kept, node.name) if starts else kept
     return key_replacement.put_first(kept, whole, node.name, damage.replaced)
 
 
 def only_keys(repair: Plan) -> Plan:
-    """Return the part of a repair that installs keys, certificates and kubeconfigs."""
-    return repair.only(lambda step: step.id.startswith(("pki/", "kubeconfig/")))
+    """Return the part of a repair that installs keys, certificates and kubeconfigs, and loads them."""
+    return repair.only(lambda step: step.id.startswith(("pki/", "kubeconfig/", stuck_pods.PREFIX)))
 
 
 def _as_it_ran(whole: Plan, node: NodeSettings, damage: Damage) -> Plan:

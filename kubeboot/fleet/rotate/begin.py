@@ -12,7 +12,7 @@ from kubeboot.config.node import Role
 from kubeboot.fleet.discovery import left_out, members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import RotateOptions
-from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs import health, staged_run
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import require_cluster, use_version
 from kubeboot.fleet.runs.tasks import Task
@@ -134,11 +134,14 @@ def _require_all_control_planes(run: FleetRun, cluster: Cluster) -> None:
     reached = {address for node in nodes for address in node.addresses}
     missing = {address for address, _ in cluster.facts.control_planes} | cluster.facts.unavailable
     if missing - reached:
+        hint = (
+            "specify all machines with --config, -i or --from, and start or remove the unreachable ones; "
+            "a Node's label proves nothing, so list each machine with the role that you gave it"
+        )
         raise errors.Unreachable(
             f"the control planes at {', '.join(sorted(missing - reached))} are not part of this run, or "
             "are unreachable; nothing was changed",
-            hint="specify all machines with --config, -i or --from, and start or remove the unreachable "
-            "ones; a Node's label proves nothing, so list each machine with the role that you gave it",
+            hint=health.advise(run.verdict, hint) if run.discovered.failures else hint,
             reason="KB_ROTATION",
         )
 

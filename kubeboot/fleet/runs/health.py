@@ -81,7 +81,7 @@ def wait_until_healthy(
     return result.state
 
 
-def advise(verdict: Verdict) -> str:
+def advise(verdict: Verdict, otherwise: str = TRY_AGAIN) -> str:
     """Return the hint for a cluster that has stayed unhealthy. A change cannot end with a lost member."""
     absent = [
         each
@@ -89,7 +89,7 @@ def advise(verdict: Verdict) -> str:
         if not any(m.is_listed_as(each) for m in verdict.holders)
     ]
     if not (absent and verdict.is_majority([each.name for each in verdict.lineage.current])):
-        return TRY_AGAIN
+        return otherwise
     name, place = shlex.quote(absent[0].label), verdict.lineage.current[0]
     command = f"etcd remove {name}" if place.role == "etcd" else f"node remove {name} --force"
     return (

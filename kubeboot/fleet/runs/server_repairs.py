@@ -8,7 +8,7 @@ from kubeboot import errors
 from kubeboot.actions.state import advice
 from kubeboot.actions.state.holding import ETCD, Program
 from kubeboot.actions.state.verdict import Verdict
-from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.control_plane import api_server_pause, stuck_pods
 from kubeboot.components.etcd.learner import AddLearner
 from kubeboot.components.kubelet import version_change
 from kubeboot.config import versions
@@ -44,7 +44,7 @@ def adapt(task: Task, verdict: Verdict) -> Task:
     plan = with_damage(task.plan, task.name, verdict)
     if _can_stop(task.name, verdict) and version_change.other_minor(plan, task.machine.host):
         plan = _with_other_kubelet(plan, task.on)
-    return dataclasses.replace(task, plan=plan)
+    return dataclasses.replace(task, plan=stuck_pods.add_steps(plan, task.on))
 
 
 def with_damage(plan: Plan, name: str, verdict: Verdict) -> Plan:

@@ -63,6 +63,8 @@ class Examined:
             self.refusal is not None
             or self.found.verdict.lacks_identity
             or bool(self.found.verdict.keys.wrong)
+            # Without its certificates, a running member is unhealthy, and an update would wait for it.
+            or any("etcd/ca.crt" in files for files in self.found.verdict.keys.copies.values())
         )
 
 
