@@ -46,7 +46,8 @@ class ReplaceStuckPod(Step):
 def add_steps(plan: Plan, node: str) -> Plan:
     """Return the repair of a server with these steps. They run while it waits for the pods."""
     steps, earlier = list(plan.steps), frozenset({"kubelet/service"})
-    for name, manifest in _MANIFEST_STEPS.items():
+    known = plan.skipped | {step.id for step in steps}
+    for name, manifest in ((name, step) for name, step in _MANIFEST_STEPS.items() if step in known):
         title, earlier = f"Make the kubelet start the repaired {name}", earlier | {manifest}
         steps.append(ReplaceStuckPod(id=f"{PREFIX}{name}", title=title, on=node, after=earlier, name=name))
         earlier |= {steps[-1].id}
