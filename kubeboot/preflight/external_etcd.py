@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
 from kubeboot import errors, unknown
-from kubeboot.components.etcd import external_etcd
+from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.config import versions
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.host.api import HostView
@@ -33,7 +33,7 @@ _FIX_CREDENTIALS = (
 @on_member("only")
 def placement(context: PreflightContext) -> Iterable[Finding]:
     """Reject a switch between local and external etcd, because a configuration change moves no data."""
-    if not restarts.has_api_server(context.host):
+    if not local_member.manifest_flags(restarts.read_api_server(context.host)):
         return
     is_external = external_etcd.read_manifest(context.host) is not None
     if is_external != (context.spec.etcd.external is not None):

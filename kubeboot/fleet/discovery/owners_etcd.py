@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 from kubeboot import errors, unknown
 from kubeboot.actions.state import history, holding
 from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.etcd import local_member
 from kubeboot.config import cri
 from kubeboot.config.spec import ExternalEtcd
 from kubeboot.engine import journal
@@ -66,7 +67,7 @@ def _uses_user_managed_etcd(machine: ConnectedMachine) -> bool | None:
     )
     if manifest is None and external is None:
         return None
-    is_foreign = manifest and not foreign_cluster.is_own(manifest)
+    is_foreign = manifest and local_member.manifest_flags(manifest) and not foreign_cluster.is_own(manifest)
     is_from_kubeadm = bool(recorded or _was_adopted(machine) or is_foreign)
     return external is not None and (
         is_from_kubeadm or external != ExternalEtcd(endpoints=external.endpoints)
