@@ -34,8 +34,10 @@ GROUPS: Mapping[str, Part] = {
     "defrag": Part.PREREQUISITES,
     "etcd": Part.ETCD,
     "identity": Part.PREREQUISITES,
+    "journal": Part.PREREQUISITES,
     "migrate": Part.PREREQUISITES,
     "ports": Part.PREREQUISITES,
+    "repair": Part.MACHINE,
 }
 """The part for steps that declare none, by step group. There is no default: a new group needs an entry."""
 

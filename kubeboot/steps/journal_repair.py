@@ -6,7 +6,7 @@ import dataclasses
 
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import Check, Drift, Ok, Part, Step, Target, View
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -30,7 +30,5 @@ def add_to(plan: Plan, host: HostView, name: str) -> Plan:
     if not batch_reads.fetch_and_read(host, lambda: journal.find_damaged_line(host)):
         return plan
     others = frozenset(step.id for step in plan.steps)
-    step = RepairJournal(
-        id="journal/repair", title="Repair the journal", on=name, after=others, part=Part.PREREQUISITES
-    )
+    step = RepairJournal(id="journal/repair", title="Repair the journal", on=name, after=others)
     return dataclasses.replace(plan, steps=(*plan.steps, step))

@@ -33,7 +33,10 @@ ONE_MEANING = {
     "TO": ("the directory that the command fills", "cloud-init, artifacts pull"),
     "TOKEN_TTL": ("the lifetime of a new cluster's token", "init, cloud-init"),
     "TTL": ("the lifetime of the credential that the command issues", "token create, access issue"),
-    "UNDO": ("reverse what the command has done", "adopt, certs rotate-ca"),
+    "UNDO": (
+        "reverse what the command has done",
+        "adopt, certs rotate-ca, etcd snapshot restore, etcd recover",
+    ),
     "YES": ("ask for no confirmation", "up, down, os reboot, restore, ssh, cp, addon disable"),
 }
 """The variables whose flags differ only in wording: the meaning, and one command for each wording."""

@@ -85,6 +85,7 @@ class _Machine(World):
             self.host.files.pop(firewall.STATE, None)
         if self.has("etcd"):
             self._leave(DATA, data=log_of(self._member_id()))
+            self._leave_database()
 
 
 class JoiningMachine(_Machine):

@@ -36,6 +36,7 @@ class _SecondControlPlane(JoiningMachine):
             if not added.name:
                 self.etcd.found[1] = dataclasses.replace(member(2, learner=True), id=added.id)
             self._leave(DATA, data=log_of(self._member_id()))
+            self._leave_database()
             self.host.dialers["127.0.0.1", METRICS_PORT] = said_ready
 
 

@@ -197,7 +197,10 @@ class World:
         )
         if directory and self.signer is None:
             self._leave(f"{directory[1]}/{LOG}", data=log_of(self._member_id()))
-            self._leave(f"{directory[1]}/member/snap/db", data=_empty_database())
+            self._leave_database(directory[1])
+
+    def _leave_database(self, directory: str = "/var/lib/etcd") -> None:
+        self._leave(f"{directory}/member/snap/db", data=empty_database())
 
     def _member_id(self) -> int:
         return int(member(1).id)
@@ -365,7 +368,7 @@ class World:
 
 
 @functools.cache
-def _empty_database() -> bytes:
+def empty_database() -> bytes:
     from tests.fakes.backups import database_without_members  # That module imports this one.
 
     return database_without_members()

@@ -126,6 +126,7 @@ class FurtherWorld(World):
         if known and DATA not in self.host.files:
             self._leave(DATA)
             self.host.files[DATA] = File(log_of(int(mine.id)), 0o600)
+            self._leave_database()
         if self.etcd_runs() and not mine.name:
             started = dataclasses.replace(mine, name=NAME, client_urls=(f"https://{ADDRESS}:2379",))
             self.etcd.found = [started if one.id == mine.id else one for one in self.etcd.found]

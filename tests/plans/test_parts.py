@@ -17,6 +17,7 @@ OF_OTHER_COMMANDS = {
     "renew",
     "restore",
     "resume",
+    "set-aside",
     "sweep",
     "undo",
     "preflight",

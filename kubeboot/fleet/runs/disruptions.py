@@ -28,9 +28,9 @@ class Disruptions:
     def batches(self, workers: Sequence[Task], size: int | None = None) -> Iterator[list[Task]]:
         """Yield one worker as a canary, or an interrupted batch, and then the others as `split` does."""
         first = [task for task in workers if self.guard.is_unfinished(task.on)] or workers[:1]
-        names = {task.name for task in first}
+        nodes = {task.on for task in first}
         yield from self.split(first, size)
-        yield from self.split([task for task in workers if task.name not in names], size)
+        yield from self.split([task for task in workers if task.on not in nodes], size)
 
     def split(self, workers: Sequence[Task], size: int | None = None) -> Iterator[list[Task]]:
         """Yield batches of at most `size` that the workloads allow. Pods move, so each is chosen late."""

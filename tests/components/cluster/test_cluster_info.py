@@ -23,7 +23,8 @@ def test_every_object_converges_and_a_second_run_writes_nothing() -> None:
     api = FakeApi()
     run(made(), api)
     first = len(api.changes)
-    assert first == sum(step.id not in ("cluster/no-environment", "cluster/no-node-watch") for step in made())
+    objects = sum(step.id not in ("cluster/no-environment", "cluster/no-node-watch") for step in made())
+    assert first == objects + 1  # A new cluster also records its search domains.
     run(made(), api)
     assert len(api.changes) == first
 

@@ -214,7 +214,7 @@ def test_kubeadm_config_lists_the_tuned_controller_manager_flags(burst: str) -> 
 
 
 SAMPLES = (
-    True, False, 7, 1400, "x", ("x",), {"A": True}, {"A": ("x",)}, {"A": "x"}, {"A": {}},
+    True, False, 7, 1400, "x", "drop", ("x",), {"A": True}, {"A": ("x",)}, {"A": "x"}, {"A": {}},
     {"A": {"description": {}, "objects": "x"}}, {"address": "192.0.2.9"}, {"endpoints": ("https://192.0.2.9:2379",)},
     ({"name": "v", "value": "4"},), ({"name": "v"},),
     ({"name": "v", "host_path": "/v", "mount_path": "/v"},), ({"key": "v", "effect": "NoExecute"},),

@@ -18,6 +18,7 @@ from kubeboot.fleet.discovery import record
 from kubeboot.host.model import Link, Process
 from tests.every import every
 from tests.fakes.kubeadm_site import COMPONENTS, DROP_IN, KubeadmSite
+from tests.fakes.world import empty_database
 from tests.fleet.adopt.edits import get, manifest_path, put, read_kubelet, read_manifest
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -80,7 +81,7 @@ def adopted() -> KubeadmSite:
             put(deployment, (*DNS_POD, *path), value)
     with site.editing("Service", "kube-dns") as service:
         service["spec"]["type"] = "LoadBalancer"
-    site.hosts["cp-1"].write("/var/lib/etcd/member/snap/db", b"", 0o600, "etcd:etcd")
+    site.hosts["cp-1"].write("/var/lib/etcd/member/snap/db", empty_database(), 0o600, "etcd:etcd")
     site.restart_kubelets()
     site.hosts["cp-1"].process_table[77] = Process(77, "flanneld", cmdline=("flanneld", "--iface=eth0"))
     site.hosts["w-1"].fail_at(kubelet_service.FLAGS)

@@ -33,12 +33,13 @@ from kubeboot.preflight import configured_paths
 from tests.fakes import backups
 from tests.fakes.api import FakeApi
 from tests.fakes.deaths import Killed, Killer, Place, Recorder
+from tests.fakes.entries import File
 from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.fleet import role_of
 from tests.fakes.host import FakeHost
 from tests.fakes.site import _ENDPOINTS, ADDRESSES, Site, _Machine
 from tests.fakes.site_roles import DedicatedMachines, _Standalone
-from tests.fakes.world import HAPROXY_PIDS
+from tests.fakes.world import HAPROXY_PIDS, empty_database
 
 pytestmark = pytest.mark.sim
 
@@ -51,6 +52,12 @@ def lease() -> dict[str, Any]:
 class NewMachine(_Machine):
     def _member_id(self) -> int:
         return 2
+
+    def _leave_database(self, directory: str = "/var/lib/etcd") -> None:
+        """The fake restore leaves no valid first pages, which a member that has started has."""
+        path = f"{directory}/member/snap/db"
+        if not (data := self.host.read(path) or b"").startswith(empty_database()):
+            self.host.files[path] = File(empty_database() + data, 0o600)
 
 
 class Disaster(Site):

@@ -147,7 +147,8 @@ def test_nodes_are_not_listed_again_for_a_batch_or_a_drain(monkeypatch: pytest.M
 
     def count(server: ApiServer, request: Any) -> Any:
         path, _, query = request.path.partition("?")
-        lists.append(path == "/api/v1/nodes" and "Selector" not in query and "watch" not in query)
+        is_whole = not any(word in query for word in ("Selector", "watch", "limit=1&"))
+        lists.append(path == "/api/v1/nodes" and is_whole)
         return respond(server, request)
 
     def listen(event: Any) -> None:
