@@ -45,7 +45,9 @@ class ReplaceStuckPod(Step):
 
 def add_steps(plan: Plan, node: str) -> Plan:
     """Return the repair of a server with these steps. They run while it waits for the pods."""
-    steps, earlier = list(plan.steps), frozenset({"kubelet/service"})
+    steps = list(plan.steps)
+    resumed = (step.id for step in steps if isinstance(step, api_server_pause.ResumeApiServer))
+    earlier = frozenset({"kubelet/service", *resumed})
     known = plan.skipped | {step.id for step in steps}
     for name, manifest in ((name, step) for name, step in _MANIFEST_STEPS.items() if step in known):
         title, earlier = f"Make the kubelet start the repaired {name}", earlier | {manifest}
