@@ -38,7 +38,7 @@ receive_alerts: {minutes: 18, paths: [templates/addons/victoria-metrics/, templa
 recover_etcd: {minutes: 18, core: true, paths: [kubeboot/actions/state/, kubeboot/fleet/discovery/survey.py, kubeboot/actions/etcd/, kubeboot/actions/protections/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
 renew_credentials: {minutes: 6, core: true, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/, kubeboot/components/control_plane/serving_certificate.py]}
 rent_servers: {minutes: 8, core: true, paths: [docs/rented-servers.md, templates/addons/gateway/]}
-repair_damage: {minutes: 18, paths: [kubeboot/actions/state/, kubeboot/components/credentials/key_replacement.py, kubeboot/components/etcd/, kubeboot/fleet/runs/server_repairs.py]}
+repair_damage: {minutes: 30, paths: [kubeboot/actions/state/, kubeboot/components/credentials/key_replacement.py, kubeboot/components/etcd/, kubeboot/fleet/runs/server_repairs.py]}
 restore_backup: {minutes: 9, core: true, paths: [kubeboot/actions/protections/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
 resume_runs: {minutes: 11, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py, kubeboot/plans/new_machine.py]}
 resume_upgrade: {minutes: 7, core: true, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}

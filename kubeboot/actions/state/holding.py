@@ -157,7 +157,7 @@ def read(host: HostView, facts: Facts, listed: Listed, peer: Holding | None = No
     damage = Damage(found.missing.message) if found.missing and found.missing.lacks_log else None
     if stored and stored.damage:
         damage = Damage(stored.damage, stored.id)
-    elif stored and found.programs[ETCD] is Program.STARTING:
+    elif stored and not stored.is_live and found.may_run(ETCD):
         damage = member_damage.find_reported(host, found.data_dir, stored.id)
     return dataclasses.replace(
         found,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
+from collections.abc import Sequence
 
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import live_database, local_member, stored_members
@@ -14,6 +15,11 @@ from kubeboot.host.cri.logs import parse_line
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.steps import restarts
 
+Run = Sequence[tuple[str, str]]
+"""The timestamp and the text of each line that one container has logged."""
+_SERVES = "ready to serve client requests"
+_STARTING_LINES = 200
+"""A start logs fewer than 100 lines. A longer log may have lost its beginning."""
 LINES = 2
 """The lines up to each fatal message. etcd has survived what it logged before."""
 _POD = re.compile(r"kube-system_etcd-.+_[0-9a-f]{32}")
@@ -67,7 +73,7 @@ def find(host: HostView, data_dir: str) -> Damage | None:
 
 def find_reported(host: HostView, data_dir: str, member_id: str) -> Damage | None:
     """Return the damage with which a member keeps crashing, although the heads of its files are intact."""
-    text = _read_last_words(host, member_id) if keeps_failing(host) else ""
+    text = _read_last_words(host, member_id) if _is_wanted(host) else ""
     if newer := _TOO_OLD.search(text):
         # If its own data has the newer version, only the manifest is outdated.
         own = stored_members.read_version(host, data_dir)
@@ -77,26 +83,41 @@ def find_reported(host: HostView, data_dir: str, member_id: str) -> Damage | Non
 
 
 def keeps_failing(host: HostView) -> bool:
-    """Return whether the kubelet tries in vain to start etcd. Otherwise the log may be about former data."""
-    if is_running(host) or host.stat(local_member.manifest_path(local_member.ETCD)) is None:
-        return False
-    return host.unit(restarts.KUBELET_UNIT).active == "active"
+    """Return whether the kubelet tries in vain to start etcd."""
+    return not is_running(host) and _is_wanted(host)
+
+
+def _is_wanted(host: HostView) -> bool:
+    """Unless the kubelet starts etcd, its log may be about former data."""
+    has_manifest = host.stat(local_member.manifest_path(local_member.ETCD)) is not None
+    return has_manifest and host.unit(restarts.KUBELET_UNIT).active == "active"
 
 
 def _read_last_words(host: HostView, member_id: str) -> str:
-    """Read the run that has logged last. Each manifest has its own pod, whose logs stay for a while."""
+    """Each manifest has its own pod, whose logs stay for a while."""
     pods = (name for name in host.listdir(pod_logs.DIRECTORY) if _POD.fullmatch(name))
     folders = (f"{pod_logs.DIRECTORY}/{pod}/{local_member.ETCD}" for pod in pods)
     paths = (
         f"{folder}/{name}" for folder in folders for name in host.listdir(folder) if name.endswith(".log")
     )
     logs = ((host.read_end(path, last_words.MAX_BYTES) or b"").decode(errors="replace") for path in paths)
-    runs = ([parse_line(line) for line in log.splitlines()] for log in logs if log)
-    last = max(runs, key=lambda lines: lines[-1][0], default=[])
-    texts = [text for _, text in last]
+    runs = [[parse_line(line) for line in log.splitlines()] for log in logs if log]
+    texts = [text for _, text in failed_run(runs, is_running=is_running(host))]
     named = {int(found[1], 16) for found in map(_MEMBER.search, texts) if found} - {0}
     is_of_predecessor = named and int(member_id) not in named
     return "" if is_of_predecessor else "\n".join(last_words.of(texts, LINES))
+
+
+def failed_run(runs: Sequence[Run], *, is_running: bool) -> Run:
+    """Return the run that shows why etcd is down, or none if it works.
+
+    A member in a crash loop runs for a second or two each time. Until it serves, its previous run counts.
+    """
+    *earlier, last = sorted(runs, key=lambda lines: lines[-1][0]) or [()]
+    if not is_running:
+        return last
+    is_starting = len(last) < _STARTING_LINES and not any(_SERVES in text for _, text in last)
+    return (earlier[-1] if earlier else last) if is_starting else ()
 
 
 def from_log(text: str, member_id: str) -> Damage | None:

@@ -230,3 +230,22 @@ def test_who_needs_new_data(words: str, has_quorum: bool, state: State, replaced
 )
 def test_only_damaged_data_is_a_reason_for_a_replacement(line: str, is_damage: bool) -> None:
     assert (member_damage.from_log(line, "1") is not None) == is_damage
+
+
+CRASHED, STARTING = [("1", "panic: tocommit is out of range")], [("2", "starting an etcd server")]
+SERVING = [*STARTING, ("3", "ready to serve client requests")]
+
+
+@pytest.mark.parametrize(
+    ("runs", "is_running", "expected"),
+    [
+        ([], False, []),
+        ([CRASHED], False, CRASHED),
+        ([STARTING, CRASHED], False, STARTING),
+        ([STARTING, CRASHED], True, CRASHED),
+        ([SERVING, CRASHED], True, []),
+        ([STARTING * 500, CRASHED], True, []),
+    ],
+)
+def test_a_crash_counts_until_the_next_run_serves(runs: list, is_running: bool, expected: list) -> None:
+    assert [*member_damage.failed_run(runs, is_running=is_running)] == expected

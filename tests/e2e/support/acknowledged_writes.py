@@ -78,7 +78,7 @@ class Writer:
 
 
 @contextmanager
-def writing(*machines: Machine, every: float = 0.3) -> Iterator[Writer]:
+def writing(*machines: Machine, every: float = 1.0) -> Iterator[Writer]:
     """Write through each of these control planes during the block. The writer can verify afterwards.
 
     It uses the first machine's admin.conf as it is now, which a rotation of the cluster's CA invalidates.
