@@ -525,6 +525,8 @@ def _without_former_members(connected: ConnectResult, found: Discovery) -> Conne
     for machine, hint in advice.unread_outsiders(verdict):
         if found.cluster is None or found.cluster.has_trace_of(machine):
             machine.error.hint, machine.error.symptoms = hint, ()
+        elif machine.role == "etcd":  # It has no Node, and the first `up` takes it out of the settings.
+            machine.error.hint = f"unless {machine.name} is a new machine, {hint}"
     return _with_failures(connected, _find_failures(verdict, connected))
 
 
