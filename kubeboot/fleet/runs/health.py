@@ -83,14 +83,16 @@ def wait_until_healthy(
 
 def advise(verdict: Verdict, otherwise: str = TRY_AGAIN) -> str:
     """Return the hint for a cluster that has stayed unhealthy. A change cannot end with a lost member."""
-    absent = [
-        each
-        for each in verdict.lineage.known.voters
-        if not any(m.is_listed_as(each) for m in verdict.holders)
-    ]
-    if not (absent and verdict.is_majority([each.name for each in verdict.lineage.current])):
+    current = verdict.lineage.current
+    if not (current and verdict.is_majority([each.name for each in current])):
         return otherwise
-    name, place = shlex.quote(absent[0].label), verdict.lineage.current[0]
+    place, voters = current[0], verdict.lineage.known.voters
+    absent = [each.label for each in voters if not any(m.is_listed_as(each) for m in verdict.holders)]
+    if place.role == "control_plane":  # An interrupted removal leaves a Node without a member.
+        absent += (each.node_name for each in verdict.evidence.unread)
+    if not absent:
+        return otherwise
+    name = shlex.quote(absent[0])
     command = f"etcd remove {name}" if place.role == "etcd" else f"node remove {name} --force"
     return (
         f"bring back {name}; if that is impossible, run `sudo kubeboot {command}` on {place.name}, and take "
