@@ -70,10 +70,8 @@ def plan_tasks(run: FleetRun, revival: Revival) -> dict[str, Task]:
 
 def _require_quorum(verdict: Verdict, selected: Container[str]) -> None:
     current = verdict.lineage.current
-    if not verdict.is_majority(
-        [each.name for each in current if each.name in selected or each.may_run(ETCD)]
-    ):
-        names = ", ".join(each.name for each in current if each.name not in selected and each.is_down)
+    names = ", ".join(each.name for each in current if each.name not in selected and each.is_down)
+    if names and not verdict.is_majority([m.name for m in current if m.name in selected or m.may_run(ETCD)]):
         raise errors.UsageProblem(
             f"etcd has no quorum without {names}, which --limit excludes; nothing was changed",
             hint="run the same command without --limit",
