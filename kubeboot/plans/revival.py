@@ -20,7 +20,11 @@ from kubeboot.components.control_plane.control_plane_pods import (
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.credentials import key_replacement, shared_certs
 from kubeboot.components.credentials.certificates import EnsureCertificate
-from kubeboot.components.credentials.kubeconfigs import EnsureComponentKubeconfig, EnsureStandaloneKubeconfig
+from kubeboot.components.credentials.kubeconfigs import (
+    EnsureAdmin,
+    EnsureComponentKubeconfig,
+    EnsureStandaloneKubeconfig,
+)
 from kubeboot.components.etcd import data, joining_member, member_wait, stacked_etcd
 from kubeboot.components.kubelet import checkpoints, kubeconfig
 from kubeboot.components.rotation.rotation_steps import RestoreWithChain
@@ -107,7 +111,7 @@ def files(whole: Plan) -> dict[str, str]:
             paths[step.id] = step.pod.path
         elif isinstance(step, EnsureComponentKubeconfig):
             paths[step.id] = step.path
-        elif isinstance(step, EnsureStandaloneKubeconfig):
+        elif isinstance(step, EnsureStandaloneKubeconfig | EnsureAdmin):
             paths[step.id] = step.identity.path
         elif step.id == "kubeconfig/kubelet":
             paths[step.id] = kubeconfig.PATH

@@ -233,6 +233,8 @@ def _change_files(machine: Machine, harm: Harm, case: Case) -> None:
         machine.files[path] = _stranger(case.shape)[machine.name].files[path]
     if change := _CONTENTS.get(harm.kind):
         data = change(machine.read(harm.path))
+        if harm.kind == TRUNCATED and harm.path.endswith(".wal"):
+            data = data[:12]  # etcd repairs a log of which only the end is torn.
         machine.files[harm.path] = dataclasses.replace(machine.files[harm.path], data=data)
     if case.reboots or harm.path in ETCD_FILES:  # A running etcd would crash by itself.
         machine.power_off()

@@ -13,6 +13,7 @@ from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.actions.options import PackageOffer, RunOptions
 from kubeboot.actions.setup import endpoint_network, member_settings, packages
 from kubeboot.components.cluster import cluster_description, foreign_cluster
+from kubeboot.components.etcd import etcd_machine
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
@@ -47,11 +48,13 @@ def _run(
 
 
 def _is_managed(context: PreflightContext) -> bool:
-    """A control plane that has lost its journal still has its copy of the cluster's settings."""
+    """A control plane or an etcd machine that has lost its journal still has its copy of the settings."""
     host = context.host
-    return batch_reads.fetch_and_read(host, lambda: foreign_cluster.was_set_up(host)) or (
-        context.facts.joined and host.stat(cluster_description.PATH) is not None
-    )
+    if batch_reads.fetch_and_read(host, lambda: foreign_cluster.was_set_up(host)):
+        return True
+    if context.node.role == "etcd":
+        return host.stat(etcd_machine.DESCRIPTION) is not None
+    return context.facts.joined and host.stat(cluster_description.PATH) is not None
 
 
 def find_missing_packages(context: PreflightContext, ignored: frozenset[str]) -> InstallPackages | None:

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from kubeboot import errors, unknown
 from kubeboot.actions.state import history, holding
 from kubeboot.components.cluster import foreign_cluster
-from kubeboot.components.etcd import local_member
+from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import cri
 from kubeboot.config.spec import ExternalEtcd
 from kubeboot.engine import journal
@@ -42,7 +42,7 @@ def _has_foreign_members(inventory: Inventory, connector: Connector, plane: Mach
 
     def is_foreign(machine: ConnectedMachine) -> bool | None:
         host = machine.host
-        if host.stat(journal.STATE_DIR):
+        if host.stat(journal.STATE_DIR) or host.stat(etcd_machine.DESCRIPTION):
             return False
         external = holding.read_external_etcd(connector.connect(plane).host)
         names = (machine.name, machine.entry.access.host, *machine_addresses(machine.facts))
