@@ -33,7 +33,7 @@ _FIX_CREDENTIALS = (
 @on_member("only")
 def placement(context: PreflightContext) -> Iterable[Finding]:
     """Reject a switch between local and external etcd, because a configuration change moves no data."""
-    if not local_member.manifest_flags(restarts.read_api_server(context.host)):
+    if "etcd-servers" not in local_member.manifest_flags(restarts.read_api_server(context.host)):
         return
     is_external = external_etcd.read_manifest(context.host) is not None
     if is_external != (context.spec.etcd.external is not None):

@@ -178,7 +178,7 @@ def read_settings(host: HostView, role: Role) -> ClusterSpec | None:
 
 def read_external_etcd(host: HostView) -> ExternalEtcd | None:
     """Return a control plane's external etcd, even if its API server's manifest is lost."""
-    if local_member.manifest_flags(restarts.read_api_server(host)):
+    if "etcd-servers" in local_member.manifest_flags(restarts.read_api_server(host)):
         return external_etcd.read_manifest(host)
     settings = read_settings(host, "control_plane")
     return settings.etcd.external if settings else None

@@ -18,6 +18,7 @@ from kubeboot.actions.state.holding import ETCD, Holding, Past, Program
 from kubeboot.actions.state.verdict import State, Verdict
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import client_certificate, local_member
+from kubeboot.components.runtime import containerd
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import HostFinished
@@ -41,6 +42,7 @@ from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, build, sealed
 from kubeboot.plans import revival as plans
+from kubeboot.steps.units import EnsureUnit
 
 _ETCD_CA = f"{PKI_DIR}/etcd/ca.crt"
 _STAGE = "starting the cluster"
@@ -96,13 +98,20 @@ def _plan(
         found = dataclasses.replace(found, rejoins=False)
         return _with_plan(task, plans.only_keys(driver.plan(verdict, setup, found, waits=False)))
     is_paused = found.is_paused or machine.host.stat(api_server_pause.KUBELET_PAUSED)
-    must_start = verdict.state is not State.NO_QUORUM and own.is_down and not is_paused
+    is_down = own.is_down or _has_stopped_runtime(task)
+    must_start = verdict.state is not State.NO_QUORUM and is_down and not is_paused
     if (revival.serving or revival.refusal) and not (found.steps or keys or rejoins or must_start):
         return None
     plan = driver.plan(verdict, setup, found, waits=revival.serving is not None or own.name == run.lead.name)
     plan = server_repairs.with_damage(plan, own.name, verdict)
     access = _connect_members(run, revival, node.name) if rejoins else task.access
     return dataclasses.replace(_with_plan(task, plan), access=access)
+
+
+def _has_stopped_runtime(task: Task) -> bool:
+    """Containers outlive containerd, which an interrupted repair of its files may have left stopped."""
+    runtime = (s for s in task.plan.steps if isinstance(s, EnsureUnit) and s.id == containerd.SERVICE)
+    return any(task.machine.host.unit(step.unit).active != "active" for step in runtime)
 
 
 def _may_need_new_member(own: Holding, found: plans.Damage) -> bool:
