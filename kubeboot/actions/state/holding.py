@@ -14,6 +14,7 @@ from kubeboot.actions.state import history
 from kubeboot.actions.state.history import Repair
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane import api_server_pause, control_plane_pods
+from kubeboot.components.credentials import key_replacement
 from kubeboot.components.etcd import data as etcd_data
 from kubeboot.components.etcd import (
     etcd_machine,
@@ -246,7 +247,9 @@ def _find_program(host: HostView, name: str, *, may_start: bool) -> Program:
     if host.stat(local_member.manifest_path(name)) is None:
         return Program.STOPPED
     if api_server_pause.static_pod_pids(host, {name}):
-        return Program.RUNNING
+        # After an interrupted repair of its keys, the process that works is still to come.
+        is_pending = key_replacement.is_pending(host.read(local_member.manifest_path(name)))
+        return Program.STARTING if is_pending else Program.RUNNING
     return Program.STARTING if may_start else Program.STOPPED
 
 

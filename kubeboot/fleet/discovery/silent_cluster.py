@@ -9,6 +9,7 @@ from kubeboot.actions.state.advice import RESTORE
 from kubeboot.components.cluster import succession
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import etcd_machine
+from kubeboot.config.versions import numbers
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.inventory.model import Machine
@@ -23,10 +24,11 @@ def require_no_paused_upgrade(
     if not (members and lead.view().stat(api_server_pause.PARKED)):
         return
     specs = filter(None, (etcd_machine.read_description(each.view()) for each in members))
-    if any(spec.kubernetes_version != version for spec in specs):
+    if len(found := {version, *(spec.kubernetes_version for spec in specs)}) > 1:
         raise errors.Occupied(
             f"an interrupted upgrade has stopped the API server on {lead.name}; nothing was changed",
-            hint="repeat the interrupted `kubeboot upgrade apply VERSION` or `kubeboot upgrade abort`",
+            hint=f"repeat the interrupted `kubeboot upgrade apply {max(found, key=numbers)}` or "
+            "`kubeboot upgrade abort`",
             reason="KB_UPGRADE",
         )
 

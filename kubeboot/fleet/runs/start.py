@@ -63,8 +63,8 @@ class Examined:
             self.refusal is not None
             or self.found.verdict.lacks_identity
             or bool(self.found.verdict.keys.wrong)
-            # Without its certificates, a running member is unhealthy, and an update would wait for it.
-            or any("etcd/ca.crt" in files for files in self.found.verdict.keys.copies.values())
+            # Without its CAs, a running server is unhealthy, and an update would wait for it.
+            or any({"ca.crt", "etcd/ca.crt"} & {*files} for files in self.found.verdict.keys.copies.values())
         )
 
 
