@@ -50,7 +50,8 @@ def has_subnet_file(host: HostView) -> bool:
 
 
 def _current(host: HostView) -> bytes | None:
-    return host.read(PATH) or host.read(SAVED)
+    """flannel's hook may move the file between the first two reads."""
+    return host.read(PATH) or host.read(SAVED) or host.read(PATH)
 
 
 def _flannel_plugin(config: dict[str, Any] | None) -> dict[str, Any]:
@@ -84,7 +85,7 @@ def content(host: HostView) -> bytes:
     own, current = json.loads(template), _parse(data)
     if data is None or current is None:
         return template
-    if has_gate(host):
+    if _flannel_plugin(current).get("ipam") == {"type": GATE}:
         own["plugins"][0]["ipam"] = {"type": GATE}
     if current.get("cniVersion") in _VERSIONS:
         own["cniVersion"] = current["cniVersion"]
