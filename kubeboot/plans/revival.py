@@ -46,8 +46,8 @@ KUBELET_FILES = frozenset(
 )
 """The steps for the files that hold a component's settings."""
 _OTHER_FILES = (
-    "etcd/description", "load-balancer/manifest", "control-plane/kube-controller-manager",
-    "control-plane/kube-scheduler",
+    "etcd/description", "load-balancer/config", "load-balancer/manifest",
+    "control-plane/kube-controller-manager", "control-plane/kube-scheduler",
 )  # fmt: skip
 """Without these pods, the health check of an update or of a resumed change would never pass."""
 _WAITS = (READY, member_wait.READY)

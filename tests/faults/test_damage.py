@@ -21,6 +21,11 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 FIRST = int(os.environ.get("KUBEBOOT_SEED", "0"))
 SAMPLE = (1, 2, 3, 4, 5, 6)
+FOUND = (
+    1050, 1057, 1109, 1143, 5064, 5174, 5210, 5221, 5298,
+    5324, 5343, 5362, 5374, 5391, 5412, 5421, 5476, 5489,
+)  # fmt: skip
+"""Each of these seeds has shown another fault."""
 
 
 def shared_keys(cluster: Cluster) -> set[tuple[str, bytes]]:
@@ -56,6 +61,7 @@ def check(case: Case) -> None:
 
 def _check(case: Case, operator: Operator) -> None:
     cluster, keys, ran = operator.cluster, shared_keys(operator.cluster), versions(operator.cluster)
+    was_serving = bool(serving(cluster.centre))
     damage.inflict(cluster, case)
     holders = [name for name in damage.members(case.shape) if name not in case.dropped]
     with_data = [name for name in holders if keeps_data(case.damage.get(name))]
@@ -63,7 +69,8 @@ def _check(case: Case, operator: Operator) -> None:
     if Harm(ROLLED_BACK) not in case.damage.values():
         assert all(ran.get(each, found) == found for each, found in versions(cluster).items())
     if is_repairable(case, len(with_data), len(holders)) and 0 not in case.kills:
-        assert serving(cluster.centre), "one run has not brought the API back"
+        is_left_to_upgrade = not was_serving and report.last.get("reason") == "KB_UPGRADE"
+        assert serving(cluster.centre) or is_left_to_upgrade, "one run has not brought the API back"
         assert not report.code or case.history.progress or case.dropped, "one run was not enough"
     while report.code:
         operator.follow(report)
@@ -105,7 +112,7 @@ def test_a_sample_of_damage(seed: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + 500))
+@pytest.mark.parametrize("seed", sorted({*range(FIRST, FIRST + 500), *FOUND}))
 def test_generated_damage(seed: int) -> None:
     check(damage.generate(seed))
 

@@ -11,6 +11,7 @@ from kubeboot.components.control_plane import api_server_pause, static_pod
 from kubeboot.components.control_plane.control_plane_pods import API_SERVER
 from kubeboot.components.credentials import certificates, key_replacement
 from kubeboot.components.etcd import stacked_etcd
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine import journal, last_working
 from kubeboot.engine.edits import fingerprints
 from kubeboot.engine.plan import Plan
@@ -54,6 +55,8 @@ def _read(whole: Plan, host: HostView, *, has_moved: bool) -> Damage:
     for each in whole.steps:
         if isinstance(each, certificates.EnsureCertificate):
             checks[each.id] = functools.partial(_is_invalid, host, each)
+        elif isinstance(each, haproxy.EnsureServers):  # A timer rewrites it, so no fingerprint counts.
+            checks[each.id] = functools.partial(_is_damaged, host, each.path, {})
     results = batch_reads.read_together(checks.values())
     steps = {step for step, is_bad in zip(checks, results, strict=True) if is_bad}
     if has_moved:

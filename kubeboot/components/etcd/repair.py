@@ -36,7 +36,7 @@ from kubeboot.host.model import EtcdRestore
 from kubeboot.kube.etcd import etcd_api
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.steps import files, objects, pod_logs
-from kubeboot.steps.restarts import KUBELET_UNIT
+from kubeboot.steps.restarts import API_SERVER, KUBELET_UNIT, PAUSED_API_SERVER
 
 _MODE = 0o600
 
@@ -104,10 +104,13 @@ class StopStaticPods(Step):
         """Move the manifests aside. An existing copy is the original and is never overwritten.
 
         A pending etcd manifest takes effect now; otherwise it would do so in the middle of the repair.
+        An API server that an interrupted run has paused starts again with the others.
         """
         running, waiting = _running(target.host, PODS), waiting_manifest(target.host)
         for name in PODS:
             data = (name == ETCD and target.host.read(waiting)) or target.host.read(manifest_path(name))
+            if data is None and manifest_path(name) == API_SERVER:
+                data = target.host.read(PAUSED_API_SERVER)
             if data is not None and target.host.stat(parked_path(name)) is None:
                 if self.moved:
                     target.host.write(unmoved_path(name), data, _MODE)

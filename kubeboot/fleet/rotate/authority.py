@@ -6,6 +6,7 @@ import dataclasses
 from functools import partial
 
 from kubeboot.actions.machine import cluster_access
+from kubeboot.components.kubelet import certificate
 from kubeboot.components.rotation.rotation_steps import Use
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.plan import Plan
@@ -18,11 +19,24 @@ from kubeboot.fleet.runs.results import RunStopped
 from kubeboot.fleet.runs.staged_run import node_of, plan_tasks
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
-from kubeboot.pki import build
+from kubeboot.pki import build, inspect
 
 
 class KubernetesCaRotation(ClusterRotation):
     """A rotation of `ca`. It affects every machine, so none may be left out."""
+
+    def distrust(self) -> None:
+        """A control plane that was rolled back since the stage before must repeat that stage."""
+        use = self._pairs.use(new=True, both=True)
+        if lagging := [task.name for task in self._control_planes() if _has_other_signer(task, use.signer)]:
+            self._use_signer(use.signer)
+        spec, stage = self._run.factory.spec, "renewing credentials"
+        for task in (self._tasks[name] for name in lagging):
+            node = node_of(task)
+            self._run_plan(task, plans.plan_accept(task.plan, node, spec, use, self._pairs.old), stage)
+            self._stop_at_failure()
+            self._run_when_healthy(task, plans.plan_credentials(task.plan, node, use.signer, spec), stage)
+        super().distrust()
 
     def finish(self) -> None:
         self._spread_dns()
@@ -85,3 +99,9 @@ class KubernetesCaRotation(ClusterRotation):
         current = members.read(cluster.api, cluster.facts.spec, cluster.lead.view())
         if absent := [each for each in self._run.find_absent(self._tasks, current) if each.role != "etcd"]:
             raise RunStopped(f"{begin.describe_lockout(absent)}; {left_out.remedy(absent)}")
+
+
+def _has_other_signer(task: Task, signer: build.KeyPair) -> bool:
+    """The kubelet's certificate is among the last credentials that a control plane renews."""
+    own = task.machine.host.read(certificate.CURRENT_LINK)
+    return own is not None and not inspect.is_issued_by(own, signer.certificate)

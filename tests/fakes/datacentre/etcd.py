@@ -53,7 +53,8 @@ class Etcd(Program):
         if self.minor > "3.6" and self.store.has_v2_requests:
             raise Crash("panic: unmarshal should never fail (proto: cannot parse invalid wire-format data)")
         if "force-new-cluster" in self.flags and len(self.store.members) > 1:
-            alone, self.key = copy.deepcopy(self.store), str(centre.next_number())
+            own = centre.stopped[self._stored].state if self._stored in centre.stopped else self.store
+            alone, self.key = copy.deepcopy(own), str(centre.next_number())
             centre.stores[self.key] = alone  # An earlier copy of the data still belongs with the others.
             self.store.remove_members(*(self.store.members.keys() - {self.id}))
         self.store.has_v2_requests |= self.minor == "3.5"

@@ -37,6 +37,7 @@ from kubeboot.steps.restarts import API_SERVER
 from tests.fakes.etcd import log_of, manifest, member
 from tests.fakes.fleet import PLANES, World
 from tests.fakes.host import FakeHost
+from tests.fakes.world import empty_database
 
 OLD, NEW = "10.0.0.11", "10.0.0.61"
 PLANE = frozenset({"control_plane"})
@@ -56,6 +57,7 @@ def evaluate(*machines: ConnectedMachine) -> discover.Discovery:
     plane, connected = machines[0], ConnectResult(machines, {})
     if len(machines) == 1:
         plane.host.write("/var/lib/etcd/member/wal/0-0.wal", log_of(1))
+        plane.host.write("/var/lib/etcd/member/snap/db", empty_database())
     plane.host.write(journal.PATH, b'{"run": "init"}\n')
     survey = Survey(Inventory("hosts.ini", tuple(each.entry for each in machines)), connected)
     state = machine_state.read_control_plane(plane)
@@ -93,8 +95,6 @@ def test_the_etcd_data_determines_whether_there_are_other_members(
     plane = machine("cp-1", NEW, OLD) if refused else machine("cp-1", NEW, OLD, "10.0.0.12")
     text = manifest("registry.k8s.io/etcd:3.7.3-0").replace(b"192.0.2.11", OLD.encode())
     plane.host.write(local_member.manifest_path("etcd"), text)
-    plane.host.write("/var/lib/etcd/member/wal/0-0.wal", log_of(1))
-    plane.host.write("/var/lib/etcd/member/snap/db", b"")
     members = tuple(member(number) for number in range(1, count + 1))
     monkeypatch.setattr(etcd_snapshot, "read_membership", lambda *_: etcd_snapshot.Membership(7, members))
     if refused:
