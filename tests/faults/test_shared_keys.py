@@ -109,6 +109,7 @@ def test_a_control_plane_that_responds_late_is_compared_too(monkeypatch: pytest.
     monkeypatch.setattr(threads, "_READING_POOLS", ())
     report = cluster.run("up", listen=at("checking", is_checking.set, "cp-1")).require_success()
     assert "cp-3 has responded late" in report.text
+    assert ["is replaced by the cluster's" in each for each in report.warnings] == [True]
     require_healthy(cluster, keys)
 
 

@@ -6,7 +6,7 @@ import contextlib
 import dataclasses
 import hashlib
 import json
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from typing import cast
 
 from kubeboot import render
@@ -56,14 +56,19 @@ class EditGuard:
             self.host.write(copy, render.dump(live).encode(), _COPY_MODE)
             self._report(edit, f"{copy} on {self.host.name}")
 
-    def keep_file(self, path: str, new: Version | None = None, data: bytes | None = None) -> None:
-        """Copy and report a file, if it has an edit that the new version lacks."""
+    def keep_file(
+        self, path: str, new: Version | None = None, data: bytes | None = None, copies: Collection[str] = ()
+    ) -> None:
+        """Copy and report a file, if it has an edit that the new version lacks.
+
+        `copies`: the step has written these copies, and explains itself why it replaces their originals.
+        """
         edit = None
         if written := self.journal.written.get(path):
             edit = detect.in_file(self.host, path, written, new)
         elif data is not None and self.journal.was_changed_earlier(path):
             edit = unrecorded_files.find_edit(self.host, path, data)
-        if edit is not None:
+        if edit is not None and not (copies and _copy_name(path, self.host.sha256(path) or "") in copies):
             self._report(edit, self._copy_file(path, path) if edit.has_content else "")
 
     def pause(self, path: str, saved: Container[bytes]) -> bool:
@@ -81,9 +86,11 @@ class EditGuard:
         return True
 
     @contextlib.contextmanager
-    def replacing(self, path: str, new: Version, data: bytes | None = None) -> Iterator[None]:
+    def replacing(
+        self, path: str, new: Version, data: bytes | None = None, copies: Collection[str] = ()
+    ) -> Iterator[None]:
         """Wrap a write. Both versions are recorded meanwhile, because a crash may leave either of them."""
-        self.keep_file(path, new, data)
+        self.keep_file(path, new, data, copies)
         written = self.journal.written.get(path)
         paused = self.host.read(_copy_name(path, _PAUSED)) if written and _is_manifest(path) else None
         if paused and paused != data and self.host.stat(path) is None:
@@ -153,14 +160,18 @@ class _GuardedHost:
         self._host = host
         self._guard = guard
         self._saved: set[bytes] = set()
+        self._copies: set[str] = set()
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._host, name)
 
     def write(self, path: str, data: bytes, mode: int = 0o644, owner: str = "root:root") -> None:
-        with self._guard.replacing(path, Version(fingerprints.of_content(path, data), mode), data):
+        version = Version(fingerprints.of_content(path, data), mode)
+        with self._guard.replacing(path, version, data, self._copies):
             self._host.write(path, data, mode, owner)
         self._saved.add(data)
+        if path.startswith(f"{COPIES_DIR}/"):
+            self._copies.add(path)
 
     def put(self, path: str, chunks: Iterable[bytes], sha256: str, mode: int = 0o755) -> None:
         with self._guard.replacing(path, Version(sha256, mode)):
