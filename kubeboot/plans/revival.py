@@ -18,7 +18,7 @@ from kubeboot.components.control_plane.control_plane_pods import (
     ApiServerReady,
 )
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
-from kubeboot.components.credentials import key_replacement, shared_certs
+from kubeboot.components.credentials import certificates, key_replacement, shared_certs
 from kubeboot.components.credentials.certificates import EnsureCertificate
 from kubeboot.components.credentials.kubeconfigs import (
     EnsureAdmin,
@@ -27,7 +27,7 @@ from kubeboot.components.credentials.kubeconfigs import (
 )
 from kubeboot.components.etcd import data, joining_member, member_wait, stacked_etcd
 from kubeboot.components.kubelet import checkpoints, kubeconfig
-from kubeboot.components.rotation.rotation_steps import RestoreWithChain
+from kubeboot.components.rotation.rotation_steps import RestoreWithChain, RestoreWithSigner
 from kubeboot.config import etcd_flags
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -177,6 +177,9 @@ def _as_it_ran(whole: Plan, node: NodeSettings, damage: Damage) -> Plan:
             steps[step_key(step)] = dataclasses.replace(step, requires=founding.requires)
     if isinstance(serving := steps.get((node.name, "pki/apiserver")), EnsureCertificate):
         steps[step_key(serving)] = recast(serving, RestoreWithChain)
+    if certificates.pair_files("etcd/ca").certificate in damage.replaced:
+        leaves = (s for s in steps.values() if isinstance(s, EnsureCertificate) and s.row.signer == "etcd-ca")
+        steps |= {step_key(step): recast(step, RestoreWithSigner) for step in leaves}
     if isinstance(etcd := steps.get((node.name, stacked_etcd.MANIFEST)), stacked_etcd.EnsureEtcd):
         steps |= {step_key(step): step for step in _member_steps(etcd, node, damage)}
     return dataclasses.replace(whole, steps=tuple(steps.values()))

@@ -79,10 +79,13 @@ class Operator:
                 self.cluster[name].power_on()
             yield self._note(f"switched on {wanted}")
         elif problem.get("state") == "unreachable":
-            self.cluster = self.cluster.only(re.sub(rf"{problem['host']} ?", "", self.cluster.machines))
-            yield self._note(f"took {problem['host']} out of the inventory")
+            yield self._take_out(problem["host"])
         else:
             yield from self._type(otherwise if wanted and otherwise else hint, problem)
+
+    def _take_out(self, name: str) -> str:
+        self.cluster = self.cluster.only(re.sub(rf"{name} ?", "", self.cluster.machines))
+        return self._note(f"took {name} out of the inventory")
 
     def _choose(self, problem: Problem) -> str:
         """Return the hint, or one of its alternatives. The operator knows which keys are the right ones."""
@@ -92,7 +95,7 @@ class Operator:
             right = [each for each in choices if self._has_current_keys(each.split(","), problem["message"])]
             assert right or self.case.history.progress, "no choice has the cluster's keys"
             return f"add `--keys-from {(right or choices)[0]}`"
-        if "to finish it" in hint and self.case.choice % 2:
+        if "to finish it" in hint and _OTHERWISE in hint and self.case.choice % 2:
             return hint.partition(_OTHERWISE)[2]
         if not sides:
             return hint
@@ -163,6 +166,7 @@ class Operator:
             if report.code:
                 self.follow(report)
                 return
+        yield from map(self._take_out, _names(f"take {_NAMES} out of the inventory", hint))
 
     def _run(self, name: str, line: str) -> Report:
         """Run a command on a machine, or without a `name` on the workstation."""

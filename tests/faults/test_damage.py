@@ -23,7 +23,7 @@ FIRST = int(os.environ.get("KUBEBOOT_SEED", "0"))
 SAMPLE = (1, 2, 3, 4, 5, 6)
 FOUND = (
     1050, 1057, 1109, 1143, 5064, 5174, 5210, 5221, 5298,
-    5324, 5343, 5362, 5374, 5391, 5412, 5421, 5476, 5489,
+    5324, 5343, 5362, 5374, 5391, 5412, 5421, 5476, 5489, 7031, 7042, 7070, 7074, 7213, 7296,
 )  # fmt: skip
 """Each of these seeds has shown another fault."""
 
@@ -76,7 +76,9 @@ def _check(case: Case, operator: Operator) -> None:
         operator.follow(report)
         report = operator.up()
     (store,) = quorums(cluster.centre)
-    assert operator.has_restored_data == (not with_data), "a restore is needed exactly if no data is left"
+    current = [name for name in with_data if case.damage.get(name) != Harm(ROLLED_BACK)]
+    assert with_data or operator.has_restored_data, "the data has come from nowhere"
+    assert not (current and operator.has_restored_data), "a restore has replaced current data"
     writer = operator.writer
     assert writer.found_in(store) >= writer.acknowledged - writer.dropped, "a write is lost"
     found = shared_keys(operator.cluster)

@@ -14,6 +14,7 @@ from kubeboot.actions.state.holding import ETCD, Holding, Past, Program
 from kubeboot.actions.state.lineage import Side
 from kubeboot.actions.state.verdict import State, Unread, Verdict
 from kubeboot.components.etcd import set_aside
+from kubeboot.components.etcd.repair import UNSEEN_REVISIONS
 from kubeboot.components.etcd.repair_stage import Stage
 from kubeboot.kube.objects.names import shortened
 
@@ -143,7 +144,10 @@ def survivor(verdict: Verdict) -> Holding:
 def _no_quorum(verdict: Verdict) -> errors.KubebootError:
     names, best = [each.name for each in verdict.lineage.current], survivor(verdict).name
     others = ", ".join(name for name in names if name != best)
-    recover = f"run `sudo kubeboot etcd recover` on {best}, and then {AGAIN}"
+    # A recovery refuses while the machine of a member responds, even with data from before it was dropped.
+    answering = (each.name for each in verdict.lineage.dropped if each.may_run(ETCD))
+    recover = "".join(f"run `{set_aside.COMMAND}` on {name}, " for name in answering)
+    recover += f"run `sudo kubeboot etcd recover` on {best}, and then {AGAIN}"
     return errors.Unreachable(
         f"etcd has lost its quorum: {_count(names, verdict, 'left')}{UNCHANGED}{_describe(verdict, names)}",
         hint=_bring_back(verdict, f"switch off {others}, {recover}" if others else recover),
@@ -328,7 +332,9 @@ def dropped_member(verdict: Verdict, name: str) -> errors.Occupied:
 def unread_outsiders(verdict: Verdict) -> Iterator[tuple[Unread, str]]:
     """Yield each unread machine that a restore or recovery may have dropped, and a hint to keep it off."""
     known, role = verdict.lineage.known, verdict.holders[0].role if verdict.holders else None
-    for each in verdict.evidence.unread if known.members and _repaired(verdict) else ():
+    revisions = (each.data.revision for each in verdict.lineage.current if each.data)
+    was_repaired = _repaired(verdict) or max(revisions, default=0) >= UNSEEN_REVISIONS
+    for each in verdict.evidence.unread if known.members and was_repaired else ():
         if each.role == role and not any(map(each.is_listed_as, known.members)):
             hint = (
                 f"keep {each.name} switched off, because its etcd member was dropped"

@@ -35,6 +35,7 @@ from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.kube.etcd.etcd_api import Member
+from kubeboot.paths import PKI_DIR
 from kubeboot.steps import restarts
 
 ETCD, API_SERVER = local_member.ETCD, api_server_pause.NAME
@@ -223,6 +224,8 @@ def _read_files(host: HostView, facts: Facts, listed: Listed, peer: Holding | No
     )
 
 
+_ETCD_CERTIFICATES = (f"{PKI_DIR}/etcd/server.crt", f"{PKI_DIR}/etcd/peer.crt")
+"""etcd reads them for each new connection."""
 _ROTATED_KEYS = (f"{rotation_steps.DIRECTORY}/old.key", f"{rotation_steps.DIRECTORY}/new.key")
 
 
@@ -231,7 +234,7 @@ def _request(host: HostView, role: Role) -> None:
     manifests = map(local_member.manifest_path, local_member.PODS)
     reads: tuple[Callable[[], object], ...] = (
         *(functools.partial(host.read, path) for path in (journal.PATH, *_ROTATED_KEYS)),
-        *(functools.partial(host.stat, path) for path in (etcd_data.LINK, *manifests)),
+        *(functools.partial(host.stat, path) for path in (etcd_data.LINK, *manifests, *_ETCD_CERTIFICATES)),
         functools.partial(read_settings, host, role),
         functools.partial(local_member.find_member, host),
         functools.partial(restarts.read_api_server, host),
@@ -247,10 +250,17 @@ def _find_program(host: HostView, name: str, *, may_start: bool) -> Program:
     if host.stat(local_member.manifest_path(name)) is None:
         return Program.STOPPED
     if api_server_pause.static_pod_pids(host, {name}):
-        # After an interrupted repair of its keys, the process that works is still to come.
-        is_pending = key_replacement.is_pending(host.read(local_member.manifest_path(name)))
-        return Program.STARTING if is_pending else Program.RUNNING
+        return Program.STARTING if _is_unfinished(host, name) else Program.RUNNING
     return Program.STARTING if may_start else Program.STOPPED
+
+
+def _is_unfinished(host: HostView, name: str) -> bool:
+    """Return whether a running program cannot work until the repair of its keys or certificates has ended."""
+    manifest = host.read(local_member.manifest_path(name))
+    used = local_member.manifest_flags(manifest).values()
+    return key_replacement.is_pending(manifest) or any(
+        path in used and host.stat(path) is None for path in _ETCD_CERTIFICATES
+    )
 
 
 def _find_past(host: HostView, *, is_external: bool, has_credentials: bool) -> Past:

@@ -18,6 +18,8 @@ from kubeboot.engine.values import Values
 from kubeboot.steps import restarts, units
 
 PREFIX = "repair/replace-"
+_KUBELET_STEPS = frozenset({"kubelet/service", "kubelet/client-certificate", "kubeconfig/kubelet"})
+"""These may stop the kubelet."""
 _MANIFEST_STEPS = {local_member.ETCD: "etcd/manifest", api_server_pause.NAME: "control-plane/kube-apiserver"}
 
 
@@ -46,9 +48,9 @@ class ReplaceStuckPod(Step):
 def add_steps(plan: Plan, node: str) -> Plan:
     """Return the repair of a server with these steps. They run while it waits for the pods."""
     steps = list(plan.steps)
-    resumed = (step.id for step in steps if isinstance(step, api_server_pause.ResumeApiServer))
-    earlier = frozenset({"kubelet/service", *resumed})
     known = plan.skipped | {step.id for step in steps}
+    resumed = (step.id for step in steps if isinstance(step, api_server_pause.ResumeApiServer))
+    earlier = (_KUBELET_STEPS & known).union(resumed)
     for name, manifest in ((name, step) for name, step in _MANIFEST_STEPS.items() if step in known):
         title, earlier = f"Make the kubelet start the repaired {name}", earlier | {manifest}
         steps.append(ReplaceStuckPod(id=f"{PREFIX}{name}", title=title, on=node, after=earlier, name=name))

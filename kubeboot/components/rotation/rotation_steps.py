@@ -298,6 +298,14 @@ class RestoreWithChain(certificates.EnsureCertificate):
             target.host.write(self.files.certificate, leaf + bridge, certificates.CERTIFICATE_MODE)
 
 
+class RestoreWithSigner(certificates.EnsureCertificate):
+    """Accepts only the CA that signs. In the last stage of a rotation, etcd's peers reject the other one."""
+
+    def _problems(self, certificate: bytes, key: bytes | None, signer: build.KeyPair) -> tuple[str, ...]:
+        own = (each for each in pem.blocks(signer.certificate, "") if shared_certs.is_pair(each, signer.key))
+        return super()._problems(certificate, key, build.KeyPair(next(own, signer.certificate), signer.key))
+
+
 class KnownAuthority(Step):
     """Provides the signing CA to later steps without storing it on the machine."""
 

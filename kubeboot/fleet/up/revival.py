@@ -208,12 +208,15 @@ def revive(run: FleetRun, revival: Revival) -> tuple[HostFinished, ...] | None:
 
 
 def _mend(run: FleetRun, tasks: Mapping[str, Task]) -> tuple[HostFinished, ...] | None:
-    """Repair single machines. Learners come last, because etcd accepts none while a member is down."""
-    emptied = {each.name for each in run.verdict.emptied}
+    """Repair single machines. Learners come last, because etcd accepts none while a member is down.
+
+    Of these, one that still runs is needed for the quorum until the others are back.
+    """
+    order = {each.name: 1 if each.is_down else 2 for each in run.verdict.emptied}
     with locking(run) as locks:
         if tasks:
             run.results.fail(locks.lock_all(task.machine for task in tasks.values()))
-        for name in sorted(run.results.without_failed(tasks), key=emptied.__contains__):
+        for name in sorted(run.results.without_failed(tasks), key=lambda name: order.get(name, 0)):
             run.run_task(tasks[name], "repairing", last=False)
     if all(map(run.results.is_good, tasks)):
         return tuple(each for each in run.results.in_order(tasks) if each.state == "changed")
