@@ -8,6 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from kubeboot import errors
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine import scheduler
 from kubeboot.steps.files import EnsureFile
 from kubeboot.steps.restarts import API_SERVER
@@ -55,6 +56,7 @@ def test_all_reproducible_files_are_recreated(
     before = essence(world)
     lose(world, LEFT[left])
     again(world)
+    world.host.systemd.units.pop(haproxy.SERVICE, None)  # The fake leaves a oneshot service active.
     different = differing(before, essence(world))
     different.pop("objects", None)  # a worker's second request for a certificate
     assert different == {}
