@@ -38,3 +38,19 @@ def test_only_a_pod_from_before_its_manifest_is_stuck(runs: bool, older: str, is
         machine.centre.wait()
         assert all(machine.programs[name].pid != pid for name, pid in pids.items())
         assert step.check(View(machine, NoApi()), Values()) == Ok()
+
+
+@pytest.mark.parametrize(
+    ("line", "is_stuck"),
+    [
+        (r'"Unable to register mirror pod" err="node \"cp-1\" not found" node="cp-1"', True),
+        ('"Attempting to register node" node="cp-1"', True),
+        ('"Failed to ensure lease exists, will retry" err="connection refused"', False),
+    ],
+)
+def test_a_kubelet_that_has_read_its_node_is_left_alone(line: str, is_stuck: bool) -> None:
+    machine = created("cp-1 w-1")["cp-1"]
+    machine.later_changes.add((machine.programs["etcd"].pid, MANIFEST))
+    machine.journals["kubelet.service"] = [line]
+    step = ReplaceStuckPod(id="stuck", title="", on="cp-1", name="etcd")
+    assert (step.check(View(machine, NoApi()), Values()) != Ok()) == is_stuck
