@@ -10,7 +10,7 @@ adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
 adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, kubeboot/fleet/adopt/rollback.py, kubeboot/fleet/adopt/steps/]}
 boot_unattended: {minutes: 6, paths: [kubeboot/actions/cloud_init/, kubeboot/actions/setup/second_cluster.py, kubeboot/host/callers.py, kubeboot/actions/setup/cluster_wait.py, kubeboot/components/node/first_boot.py, templates/first-boot/]}
 bring_own_network: {minutes: 9, paths: [kubeboot/plans/node_settings.py, kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
-change_and_repair: {minutes: 8, paths: [kubeboot/plans/revival.py, kubeboot/fleet/up/revival.py, kubeboot/actions/state/damage.py, kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
+change_and_repair: {minutes: 14, paths: [kubeboot/plans/revival.py, kubeboot/fleet/up/revival.py, kubeboot/actions/state/damage.py, kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 6, core: true, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, templates/flannel/, templates/firewall/restrict-ports.sh.j2, templates/kube-proxy/restore-packet-rules.sh]}
 check_conformance: {minutes: 16, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 continue_from_60451dfb: {minutes: 6, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/actions/addons/]}
