@@ -177,6 +177,8 @@ def _event(step: Step, result: Check, start: float, began: float) -> StepFinishe
         reason=result.reason if isinstance(result, Blocked) else None,
         hint=result.hint if isinstance(result, Blocked) else None,
         outage=result.outage if isinstance(result, Drift) else "",
+        deletes=result.deletes if isinstance(result, Drift) else (),
+        needs_consent=result.needs_consent if isinstance(result, Drift) else (),
     )
 
 

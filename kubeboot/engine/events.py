@@ -61,6 +61,8 @@ class StepFinished:
     """In a dry run, the action that the user must take for a blocked step."""
     outage: str = ""
     """In a dry run, what is unavailable because of this step."""
+    deletes: tuple[str, ...] = ()
+    needs_consent: tuple[str, ...] = ()
 
 
 @dataclasses.dataclass(frozen=True)

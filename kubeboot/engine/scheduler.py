@@ -289,6 +289,8 @@ class RunStats:
                 impact=effective_impact(step, drift),
                 diff=drift.diff if drift else None,
                 reason=error.reason if isinstance(error, errors.KubebootError) else None,
+                deletes=drift.deletes if drift else (),
+                needs_consent=drift.needs_consent if drift else (),
             )
         )
 

@@ -107,6 +107,10 @@ class Drift:
     """What is unavailable because of the change. A dry run shows it."""
     impact: Impact | None = None
     """Set if this change disrupts more than the step usually does."""
+    deletes: tuple[str, ...] = ()
+    """The API objects that the step deletes, by names such as `Certificate.cert-manager.io team/web`."""
+    needs_consent: tuple[str, ...] = ()
+    """Those among them that the step deletes only with the user's consent."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -33,6 +33,8 @@ class FleetOptions:
     """Asks whether to add IPv6 to the named IPv4 cluster, which cannot be undone."""
     confirm_start: Callable[[tuple[str, ...], str], bool] = lambda names, risk: False
     """Asks whether to start a stopped majority without these members, despite the described risk."""
+    confirm_deletion: Callable[[tuple[str, ...]], bool] = lambda names: False
+    """Asks whether to delete these objects, which have left an addon. See `Drift.needs_consent`."""
     keys_from: tuple[str, ...] = ()
     """The machines whose shared keys count where the evidence does not decide."""
     skip: frozenset[str] = frozenset()
