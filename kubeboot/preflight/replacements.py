@@ -18,9 +18,8 @@ from kubeboot.components.workloads import replicas, returns
 from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.replicas import Replica, Workload
 from kubeboot.components.workloads.shares import Standing
-from kubeboot.config import syntax
+from kubeboot.config import built_in_kinds, syntax
 from kubeboot.engine import known_causes
-from kubeboot.kube.clients import built_in_kinds
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiView, Object
 from kubeboot.kube.clients.cached import CONCURRENT_READS
 from kubeboot.preflight.model import Finding

@@ -10,11 +10,9 @@ from typing import Any
 
 from kubeboot.actions.charts import helm
 from kubeboot.actions.charts.other_addons import OtherAddons
-from kubeboot.components.optional_addons import objects
 from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_kinds
-from kubeboot.config import kubernetes_yaml
+from kubeboot.config import built_in_kinds, kubernetes_yaml, manifests
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
-from kubeboot.kube.clients import built_in_kinds
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.pod_security import ENFORCE, needs_machine
 from kubeboot.kube.records.addon_records import ObjectKey
@@ -61,7 +59,7 @@ class Release:
             digest = hashlib.sha256(text).digest()
             if digest not in self._documents:
                 try:
-                    found = objects.without_lists(kubernetes_yaml.load_all(text))
+                    found = manifests.without_lists(kubernetes_yaml.load_all(text))
                     self._documents[digest] = list(map(_prepared, found))
                 except ValueError as error:
                     hint = "`helm template CHART` prints what the chart renders; --values may change it"
@@ -104,12 +102,12 @@ def _documents(manifest: bytes) -> Iterator[bytes]:
 
 def _prepared(obj: Any) -> Object:  # noqa: ANN401 - not validated yet
     """Validate an object. CRDs lose their field descriptions, which would make the record too large."""
-    objects.require_object(obj, names=("name", "generateName"))
+    manifests.require_object(obj, names=("name", "generateName"))
     if obj["kind"] == CRD:
         for version in obj["spec"].get("versions") or ():
             if "schema" in version:
                 version["schema"] = _without_descriptions(version["schema"])
-    objects.require_storable(obj)
+    manifests.require_storable(obj)
     prepared: Object = obj
     return prepared
 

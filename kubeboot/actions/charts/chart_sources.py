@@ -15,8 +15,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
-from kubeboot.config import kubernetes_yaml
-from kubeboot.kube.clients import built_in_kinds
+from kubeboot.config import built_in_kinds, kubernetes_yaml
 
 _HAS_API = re.compile(rb'APIVersions\.Has\s+"([\w.-]+/v\w+(?:/\w+)?)"')
 _LOOKUP = re.compile(rb'\{\{[^}]{0,200}\blookup\s+"')

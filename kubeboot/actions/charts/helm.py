@@ -14,10 +14,9 @@ from typing import Any
 from kubeboot import errors, programs, timeouts
 from kubeboot.actions.charts import chart_values
 from kubeboot.actions.charts.chart_values import ValuesFile
-from kubeboot.config import kubernetes_yaml, versions
+from kubeboot.config import built_in_kinds, kubernetes_yaml, versions
 from kubeboot.config.addons import MAX_TEMPLATE_BYTES
 from kubeboot.host.local import SEARCH_PATH
-from kubeboot.kube.clients import built_in_kinds
 
 MAX_SECONDS = 60.0
 """For one run. Large charts take a few seconds."""

@@ -13,9 +13,9 @@ from kubeboot.components.optional_addons import objects
 from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_kinds
 from kubeboot.config import addons
 from kubeboot.config.addons import DESCRIPTION, OBJECTS, Addon
+from kubeboot.config.built_in_kinds import group_of
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.clients.api import Object
-from kubeboot.kube.clients.built_in_kinds import group_of
 
 _UNREADABLE = (OSError, ValueError, yaml.YAMLError, errors.KubebootError)
 

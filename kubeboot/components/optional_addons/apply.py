@@ -10,12 +10,13 @@ from kubeboot import errors
 from kubeboot.components.optional_addons import controllers, gateway_kinds, manual_rollouts, unmanaged
 from kubeboot.components.optional_addons.dependencies import Kind
 from kubeboot.components.optional_addons.handover import Handover
-from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.components.optional_addons.ownership import has_label
+from kubeboot.config import built_in_kinds
+from kubeboot.config.manifests import WORKLOADS
 from kubeboot.engine.step import Blocked, Check, CheckOnly, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
-from kubeboot.kube.clients import built_in_kinds, kinds
+from kubeboot.kube.clients import kinds
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiView, Object, describe_object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.storage_classes import IS_DEFAULT, is_default

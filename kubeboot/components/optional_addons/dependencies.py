@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from kubeboot.kube.clients import built_in_kinds
+from kubeboot.config import built_in_kinds
 from kubeboot.kube.clients.api import Object
 
 CRD = "CustomResourceDefinition"

@@ -30,12 +30,13 @@ from kubeboot.components.optional_addons.apply import EnsureWorkload, RequireApp
 from kubeboot.components.optional_addons.dependencies import Kind, Predecessor
 from kubeboot.components.optional_addons.handover import RIGHTS, AwaitControllers, EndOldPods, Handover
 from kubeboot.components.optional_addons.health_check import AddonWorks
-from kubeboot.components.optional_addons.objects import WORKLOADS, load
+from kubeboot.components.optional_addons.objects import load
 from kubeboot.components.optional_addons.ownership import Leftovers
 from kubeboot.components.optional_addons.removal import CUSTOM, ENTRANCES, DeleteObsolete, Gone, stage
 from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.config import addons
 from kubeboot.config.addons import ENABLED, Addon
+from kubeboot.config.manifests import WORKLOADS
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import (
     CLUSTER,

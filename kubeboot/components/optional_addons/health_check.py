@@ -9,8 +9,8 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.components.optional_addons import manual_rollouts, store_login
 from kubeboot.components.optional_addons.handover import has_substitute
-from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.config.addons import Addon, Question
+from kubeboot.config.manifests import WORKLOADS
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiView, Object

@@ -10,12 +10,12 @@ from collections.abc import Collection, Iterable, Iterator
 
 from kubeboot.components.optional_addons import ownership
 from kubeboot.components.optional_addons.handover import RIGHTS, Handover
-from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.components.optional_addons.ownership import CLAIM, CRD, Leftovers
+from kubeboot.config import built_in_kinds
 from kubeboot.config.addons import ENABLED
+from kubeboot.config.manifests import WORKLOADS
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, Undecided, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients import built_in_kinds
 from kubeboot.kube.clients.api import Api, ApiView, Object
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.objects.selectors import selects

@@ -15,7 +15,7 @@ from kubeboot.components.workloads.health import OUTLASTS, STEADY, Health, Sight
 from kubeboot.components.workloads.replicas import Controller, Replica
 from kubeboot.components.workloads.shares import Standing
 from kubeboot.components.workloads.view import Budget
-from kubeboot.kube.clients import built_in_kinds
+from kubeboot.config import built_in_kinds
 
 _Groups = Mapping[Health, Sequence[Sighting]]
 

@@ -11,7 +11,7 @@ from kubeboot import clocks
 from kubeboot.components.node import placement
 from kubeboot.components.node.placement import Constraints
 from kubeboot.components.workloads import pauses
-from kubeboot.kube.clients import built_in_kinds
+from kubeboot.config import built_in_kinds
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects import object_status
 from kubeboot.quoting import arg

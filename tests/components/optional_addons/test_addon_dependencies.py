@@ -11,12 +11,12 @@ from kubeboot import render, timeouts
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.components.optional_addons.dependencies import Kind, defined_kinds
+from kubeboot.config.built_in_kinds import is_custom
 from kubeboot.config.spec import AddonTemplate, AddonTemplates, ClusterSpec
 from kubeboot.engine.plan import Plan, required_steps
 from kubeboot.engine.scheduler import run
 from kubeboot.engine.step import CLUSTER
 from kubeboot.kube.clients.api import ApiError, Object
-from kubeboot.kube.clients.built_in_kinds import is_custom
 from kubeboot.kube.records import addon_records
 from tests.components.optional_addons.test_addon_ownership import stays
 from tests.every import every

@@ -11,9 +11,8 @@ from typing import Any
 import pytest
 
 from kubeboot.components.optional_addons import objects
-from kubeboot.config import addons
+from kubeboot.config import addons, built_in_kinds
 from kubeboot.config.spec import ClusterSpec, Networking
-from kubeboot.kube.clients import built_in_kinds
 from tests.e2e.support import bare
 from tests.e2e.support.harness import eventually
 

@@ -21,9 +21,8 @@ from kubeboot import render
 from kubeboot.actions.cilium import rendering
 from kubeboot.artifacts import tools
 from kubeboot.components.optional_addons import objects
-from kubeboot.config import addons
+from kubeboot.config import addons, built_in_kinds
 from kubeboot.config.spec import ClusterSpec, Networking
-from kubeboot.kube.clients import built_in_kinds
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects import configmaps
 from kubeboot.kube.records import addon_records

@@ -13,7 +13,7 @@ from typing import Any
 from urllib.parse import parse_qs, parse_qsl, unquote
 
 from kubeboot.components.rotation import service_account_tokens
-from kubeboot.kube.clients import built_in_kinds
+from kubeboot.config import built_in_kinds
 from kubeboot.kube.clients.api import FIELD_MANAGER
 from kubeboot.kube.clients.http import Endpoint, Response
 from kubeboot.kube.records.addon_records import LABEL
