@@ -309,6 +309,7 @@ def image_annotations(picture: ImageRef) -> dict[str, str]:
 # Files in archives and image layers.
 
 _ARCHIVE_ERRORS = (tarfile.TarError, EOFError, zlib.error, OSError)
+_REPEAT = "run the same command again; if that fails too, download the file again"
 
 
 def extract(paths: Sequence[Path], name: str) -> Iterator[bytes]:
@@ -316,8 +317,14 @@ def extract(paths: Sequence[Path], name: str) -> Iterator[bytes]:
     return (chunk for _, chunk in _extract_all(paths, (name,)))
 
 
-def _extract_all(paths: Sequence[Path], names: Sequence[str]) -> Iterator[tuple[str, bytes]]:
-    """Yield the chunks of several files with their names, and decompress each archive only once."""
+def _extract_all(
+    paths: Sequence[Path], names: Sequence[str], *, to_end: bool = False
+) -> Iterator[tuple[str, bytes]]:
+    """Yield the chunks of several files with their names, and decompress each archive only once.
+
+    Only the checksum at the end of a compressed archive shows that it was read correctly. It is compared
+    before a file counts as absent, and always with `to_end`.
+    """
     missing = set(names)
     for path in paths:
         try:
@@ -328,10 +335,14 @@ def _extract_all(paths: Sequence[Path], names: Sequence[str]) -> Iterator[tuple[
                         yield from ((name, chunk) for chunk in _read_member(tar, member))
                         missing.remove(name)
                     if not missing:
-                        return
+                        break
+                while (missing or to_end) and tar.fileobj.read(CHUNK):
+                    pass
         except _ARCHIVE_ERRORS as error:
             cause = str(error).partition(":\n")[0]  # The other lines list each compression that was tried.
-            raise invalid_artifact(f"{path} is not a readable archive: {cause}") from None
+            raise invalid_artifact(f"{path} is not a readable archive: {cause}", _REPEAT) from None
+        if not missing:
+            return
     raise invalid_artifact(
         f"{' '.join(map(str, paths))} has no file {min(missing)}", "check that this is the expected version"
     )
@@ -346,7 +357,7 @@ def _read_member(tar: tarfile.TarFile, info: tarfile.TarInfo) -> Iterator[bytes]
 def member_checksums(paths: Sequence[Path], names: Sequence[str]) -> dict[str, Entry]:
     """Return the lock entries of files in archives."""
     checksums, sizes = {name: hashlib.sha256() for name in names}, dict.fromkeys(names, 0)
-    for name, chunk in _extract_all(paths, names):
+    for name, chunk in _extract_all(paths, names, to_end=True):
         checksums[name].update(chunk)
         sizes[name] += len(chunk)
     return {name: Entry(checksums[name].hexdigest(), sizes[name]) for name in names}

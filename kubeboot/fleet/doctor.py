@@ -93,7 +93,7 @@ def _combine(
     if isinstance(unlisted, Unknown):
         message = f"it is unknown whether the inventory has all members: {unlisted.why}"
         hint = unlisted.error.hint or "run the same command again"
-        findings.append(Finding("Unchecked-members", message, hint, "warning"))
+        findings.append(Finding("Unchecked-members", message, hint))
     else:
         findings += map(_not_examined, unlisted)
     checks = sum(diagnosis.checks for diagnosis in done.values())

@@ -143,14 +143,15 @@ def _run_batched(
 
 
 def _run(check: Check, context: PreflightContext) -> tuple[Finding, ...]:
-    """Run one check. An unreachable machine is an error, and so is a guard that cannot run even as root."""
+    """Run one check. If it cannot run even as root, that is an error for a guard, and in `doctor`."""
     try:
         return tuple(_as_declared(check, context))
     except CommandFailed as error:
         hint = error.hint or "run the same command with sudo"
         message = f"the check `{check.name}` could not run: {error.message}"
-        is_setup = context.facts.uid == 0 and not (context.is_managed or context.is_diagnosis)
-        level: Level = "error" if is_setup and check in _GUARDS else "warning"
+        is_guard = check in _GUARDS and not context.is_diagnosis
+        is_needed = context.is_diagnosis if context.is_managed else is_guard
+        level: Level = "error" if is_needed and context.facts.uid == 0 else "warning"
         return (Finding(f"Unchecked-{check.name}", message, hint, level),)
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from kubeboot.config import built_in_kinds, kubernetes_yaml
+from kubeboot.tar_headers import CheckedHeader
 
 _HAS_API = re.compile(rb'APIVersions\.Has\s+"([\w.-]+/v\w+(?:/\w+)?)"')
 _LOOKUP = re.compile(rb'\{\{[^}]{0,200}\blookup\s+"')
@@ -138,7 +139,7 @@ def _named_files(chart: Path) -> Iterator[tuple[str, bytes]]:
 
 def _archived(file: IO[bytes], path: str, nesting: int) -> Iterator[tuple[str, bytes]]:
     # Helm writes an extra field into the gzip header, on which tarfile's streams fail in Python 3.11.2.
-    with gzip.open(file) as unpacked, tarfile.open(fileobj=unpacked, mode="r|") as archive:
+    with gzip.open(file) as data, tarfile.open(fileobj=data, mode="r|", tarinfo=CheckedHeader) as archive:
         for member in archive:
             if member.isfile() and (content := archive.extractfile(member)):
                 name = f"{path}/{member.name}"

@@ -20,7 +20,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView
 from kubeboot.migrations import steps as migrations
 from kubeboot.paths import SUPER_ADMIN_CONF
-from kubeboot.preflight.model import Finding
+from kubeboot.preflight.model import Finding, Level
 
 _IGNORED_STEPS = (
     data.SEALED,
@@ -50,7 +50,8 @@ def by_plan(
         dry_run(plan, name, host, api, events.append, cluster=access)
     except errors.KubebootError as error:
         hint = error.hint or f"to see which step fails: {rerun}"
-        yield Finding("Drift", f"drift cannot be checked: {error.message}", hint, "warning")
+        level: Level = "error" if host.facts().uid == 0 else "warning"
+        yield Finding("Drift", f"drift cannot be checked: {error.message}", hint, level)
         yield from by_journal(host, rerun)
     for each in (event for event in events if isinstance(event, Decision)):
         yield Finding(f"Unprotected-{each.step}", each.message, each.hint)
