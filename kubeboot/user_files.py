@@ -54,6 +54,11 @@ def describe(error: OSError) -> str:
     return cause[:1].lower() + cause[1:]
 
 
+def is_lasting(path: str) -> bool:
+    """Return whether another command can read the path again, unlike a descriptor of this process."""
+    return bool(path) and not path.startswith(("/dev/fd/", "/dev/stdin", "/proc/"))
+
+
 def is_missing(path: str | os.PathLike[str]) -> bool:
     """Return whether nothing is at a path. If that cannot be determined, reading the path names the cause.
 

@@ -52,7 +52,7 @@ class ClusterFile:
         machines, known_as = set[tuple[str, str]](), set[str]()
         with contextlib.suppress(TypeError, AttributeError):
             for host in data.get("hosts") or ():
-                ssh, address = host.get("ssh") or {}, host.get("address")
+                ssh, address = {**(data.get("ssh") or {}), **(host.get("ssh") or {})}, host.get("address")
                 login = str(ssh.get("host") or address or host.get("name")).lower()
                 machines |= {(login, str(ssh.get("port") or 22)), *([(address, "22")] if address else ())}
                 known_as |= {str(address)} if address else {login, str(host.get("name") or login)}
@@ -61,7 +61,7 @@ class ClusterFile:
 
     @property
     def is_regular(self) -> bool:
-        return Path(self.path).is_file() and is_lasting(self.path)
+        return Path(self.path).is_file() and user_files.is_lasting(self.path)
 
     @property
     def option(self) -> str:
@@ -98,11 +98,6 @@ class ClusterFile:
         message = f"the cluster of {self.path} {what}; nothing was changed"
         causes = "\n".join(error.message for error in failures.values()) or None
         return errors.Unreachable(message, hint=hint, output=causes, reason="KB_NO_CONTROL_PLANE")
-
-
-def is_lasting(path: str) -> bool:
-    """Return whether another command can read the path again, unlike a descriptor of this process."""
-    return bool(path) and not path.startswith(("/dev/fd/", "/dev/stdin", "/proc/"))
 
 
 def read(ctx: click.Context, paths: Sequence[str]) -> tuple[ClusterFile, ...]:

@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from kubeboot import errors, retries, unknown
+from kubeboot import errors, retries, unknown, user_files
 from kubeboot.actions.machine import affiliation, named_cluster, user_kubeconfig
 from kubeboot.actions.machine.named_cluster import Found, Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
@@ -461,7 +461,7 @@ class Resolver:
     def _place(self, inventory: Inventory) -> Place:
         files = (each.path for each in self.files[::-1] if each.has_hosts)
         path = self._ctx.params["inventory"] if self.kind is Kind.INVENTORY else next(files, "")
-        is_lasting = self.kind is not Kind.FROM and cluster_files.is_lasting(path)
+        is_lasting = self.kind is not Kind.FROM and user_files.is_lasting(path)
         hosts = tuple(sorted(comparison.control_plane_hosts(inventory)))
         return Place(str(Path(path).resolve()) if is_lasting else "", hosts)
 

@@ -30,6 +30,7 @@ def load_config(
     default_file: bool = True,
     extra_flags: Sequence[Setting] = (),
     inventory: Sequence[Setting] = (),
+    inventory_path: str = "",
 ) -> LoadedConfig:
     """Load the configuration from all its sources, and print its warnings.
 
@@ -46,7 +47,9 @@ def load_config(
     flags, environment = _settings(ctx)
     sources = loader.Sources(
         default=loader.DEFAULT_FILE if default_file else None,
-        environment=[*inventory, *environment],
+        inventory=inventory,
+        inventory_path=inventory_path,
+        environment=environment,
         files=files,
         flags=[*flags, *extra_flags],
         read=reader(ctx),
@@ -82,6 +85,7 @@ def reader(ctx: click.Context) -> Read:
 
 def _settings(ctx: click.Context) -> tuple[list[Setting], list[Setting]]:
     """Return the settings from flags and from KUBEBOOT_* variables. --config files override the variables."""
+    from kubeboot.config import workstation_paths
     from kubeboot.config.kubeadm.flags import convert_value
 
     flags: list[Setting] = []
@@ -93,18 +97,12 @@ def _settings(ctx: click.Context) -> tuple[list[Setting], list[Setting]]:
         if value is None or (value := convert_value(option.field, value)) is None:
             continue
         if option.local_path and value:
-            value = _absolute(str(value))
+            value = workstation_paths.absolute(str(value))
         if source is ParameterSource.COMMANDLINE:
             flags.append(flag_setting(option.field, value, f"--{option.name.replace('_', '-')}"))
         elif source is ParameterSource.ENVIRONMENT:
             environment.append(flag_setting(option.field, value, f"KUBEBOOT_{option.name.upper()}"))
     return flags, environment
-
-
-def _absolute(path: str) -> str:
-    from pathlib import Path
-
-    return str(Path(path).absolute())
 
 
 def flag_setting(path: tuple[str | int, ...], value: object, source: str) -> Setting:

@@ -47,7 +47,7 @@ class MachineLists:
         if kind is Kind.FROM:
             return self.stored.inventory
         loaded = next(iter(self._loaded.values()), None) or self.config(kind)
-        return model.from_cluster_file(loaded.spec, ", ".join(loaded.sources))
+        return model.from_cluster_file(loaded.spec, ", ".join(loaded.sources), loaded.written_paths)
 
     def entry_points(self, kind: Kind) -> Inventory:
         """Like `inventory`, but return only the given control plane of --from, without contacting it."""
@@ -65,7 +65,12 @@ class MachineLists:
         if kind not in self._loaded:
             settings = _settings(self.inventory(kind)) if kind in (Kind.INVENTORY, Kind.FROM) else ()
             purpose = layers.CREATE if kind else layers.INSPECT
-            self._loaded[kind] = config_flags.load_config(self._ctx, self.paths, purpose, inventory=settings)
+            path = self._ansible.source if kind is Kind.INVENTORY else ""
+            loaded = self._loaded[kind] = config_flags.load_config(
+                self._ctx, self.paths, purpose, inventory=settings, inventory_path=path
+            )
+            if kind in (Kind.INVENTORY, Kind.FROM) and loaded.spec.ssh.model_dump(exclude_defaults=True):
+                current_runtime(self._ctx).warn(f"`ssh` applies only to `hosts`, and not to --{kind.value}")
         return self._loaded[kind]
 
     @functools.cached_property

@@ -74,6 +74,8 @@ def is_harmless(setting: Setting) -> bool:
     from kubeboot.inventory import model
 
     path, text = setting.path, str(setting.value)
+    if path[:1] == ("ssh",):
+        path = ("hosts", *path)
     if path[:-1] == _SSH_OPTIONS:
         values = _SSH_VALUES.get(path[-1].lower())
         return bool(values and re.fullmatch(values, text))

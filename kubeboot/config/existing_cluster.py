@@ -92,7 +92,7 @@ FIXED = (
 )
 """These fields are immutable, because machines that the current command does not change depend on them."""
 
-_LOCAL = ("node", "hosts", "hooks", "cluster_id")
+_LOCAL = ("node", "ssh", "hosts", "hooks", "cluster_id")
 """Fields about machines and about the file itself, which the cluster does not store."""
 _OVERRIDABLE = ("artifacts", "patches", "containerd", "open_firewall")
 """Fields that a joining machine may set differently."""

@@ -47,6 +47,7 @@ INERT = _paths(
         "audit": "policy.* log.format log.maxAgeDays log.maxBackups log.maxSizeMegabytes",
         "node": "name advertiseAddress ipv6Address",
         "node hosts": "labels.* taints.key taints.value taints.effect",
+        "ssh": "port keyFile",
         "hosts": "role ssh.port ssh.keyFile ssh.hostKey",
     }
 )
@@ -71,6 +72,7 @@ _WITHOUT_SECRETS = _paths(
         "patches": "directory inline.target inline.type",
         "addonTemplates": "directory",
         "node": "criSocket kubeletExtraArgs.name",
+        "ssh": "user jump",
         "hosts": "name address criSocket ssh.host ssh.user ssh.jump ssh.local",
         "hooks": "before_host after_host before_init after_init before_reset",
     }

@@ -17,6 +17,7 @@ from kubeboot.config import (
     removals,
     syntax,
     versions,
+    workstation_paths,
     yaml_document,
 )
 from kubeboot.config.kubeadm import combine, kubeadm_documents
@@ -49,6 +50,7 @@ class Sources:
 
     `default` need not exist. Later `files` win; `-` is `stdin`, and a directory stands for its files.
     `texts` are documents by their names, such as ConfigMaps of a cluster. `read` replaces `stdin`.
+    `inventory` has the settings of an inventory, and `inventory_path` its path, unless it is a cluster's.
     """
 
     default: pathlib.Path | None = None
@@ -58,6 +60,8 @@ class Sources:
     stdin: BinaryIO | None = None
     texts: Sequence[tuple[str, str]] = ()
     read: Read | None = None
+    inventory: Sequence[Setting] = ()
+    inventory_path: str = ""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -76,6 +80,8 @@ class LoadedConfig:
     """Whether kubeadm documents configure the network without anything selecting a pod network."""
     may_create: bool = False
     """Whether the files allow the creation of the cluster that `clusterID` names."""
+    written_paths: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The text in its file for each SSH key or playbook that was found beside that file."""
 
 
 def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
@@ -84,12 +90,14 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         [] if sources.default is None or user_files.is_missing(sources.default) else [str(sources.default)]
     )
     read = sources.read or reader(sources.stdin)
-    base = _read_all(default, read, purpose.ignored_kinds)
-    named = _read_all(sources.files, read, purpose.ignored_kinds, sources.texts)
+    paths = workstation_paths.Resolver(sources.inventory_path, purpose.local_artifacts)
+    base = _read_all(default, read, purpose.ignored_kinds, paths)
+    named = _read_all(sources.files, read, purpose.ignored_kinds, paths, sources.texts)
     if purpose.omits_unsupported_version:
         named = _without_unsupported_version(named)
     environment, flags = layers.from_settings(sources.environment), layers.from_settings(sources.flags)
-    merged = layers.merge(base.layer, environment, named.layer, flags)
+    inventory = paths.resolve_inventory(layers.from_settings(sources.inventory))
+    merged = layers.merge(base.layer, inventory, environment, named.layer, flags)
     data, state = cluster_file(merged.data)
     merged, removed = removals.extract(Layer(data, merged.origins))
     joins = purpose.joins_cluster or named.run.endpoint is not None
@@ -116,7 +124,13 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     if versions.is_minor(str(merged.data.get("kubernetesVersion"))):
         spec = spec.naming_minor_only()
     candidate = versions.candidate_warning(spec.kubernetes_version)
-    warnings = (*base.warnings, *named.warnings, *notes, *filter(None, [candidate]))
+    warnings = (
+        *base.warnings,
+        *named.warnings,
+        *paths.warnings,
+        *notes,
+        *filter(None, [candidate]),
+    )
     names = (*base.sources, *named.sources)
     return LoadedConfig(
         spec.removing(removed),
@@ -126,6 +140,7 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         () if joins else tuple(conflicts),
         not joins and _implies_flannel(merged, named),
         bool(state),
+        written_paths=paths.written,
     )
 
 
@@ -209,6 +224,7 @@ def _read_all(
     sources: Iterable[str],
     read: Read,
     unwanted: frozenset[str],
+    paths: workstation_paths.Resolver,
     texts: Iterable[tuple[str, str]] = (),
 ) -> _Content:
     """Read and merge files, with errors as problems. Documents of `unwanted` kinds give a warning."""
@@ -216,7 +232,8 @@ def _read_all(
     for source in sources:
         for name, text, problem in read(source):
             part = _Content(problems=(problem,)) if problem else _parse(name, text, unwanted)
-            parts.append(dataclasses.replace(part, sources=(name,)))
+            layer = paths.resolve(part.layer, workstation_paths.directories_of(name))
+            parts.append(dataclasses.replace(part, layer=layer, sources=(name,)))
     content = _merge(parts)
     return dataclasses.replace(content, layer=_add_kubeadm_port(content.layer))
 

@@ -35,7 +35,25 @@ output of `kubeboot config schema`, editors complete and check the file. Unknown
 machine gets its configuration from the cluster, and sets only `node`, `artifacts`, `patches` and `containerd`
 itself.
 
-kubeadm's documents are accepted too: see [kubeadm-files.md](kubeadm-files.md).
+YAML anchors and merge keys (`<<: *name`) work. So do [kubeadm's documents](kubeadm-files.md).
+
+## Paths
+
+These paths are on the workstation. They may start with `~`, or be relative to the file that contains them.
+All others are on the machines, and must be absolute.
+
+| setting | a relative path is looked up |
+|---|---|
+| `audit.policyFile`, `admission.configFile` | beside the file |
+| `patches.directory`, `addonTemplates.directory` | beside the file |
+| the paths in `artifacts` | beside the file; `cloud-init` needs absolute ones |
+| `hooks` | in the working directory, beside the inventory, and then beside the file |
+| `ssh.keyFile`, and the files in `ssh.options` | in the working directory, and then beside the file |
+
+If a later place has such a file too, kubeboot warns. For a symbolic link, it looks beside the link, and then
+beside its target. Paths in `kubeboot_cluster` are relative to the inventory. Those in flags, variables, pipes
+and kubeadm's documents are relative to the working directory. `config print` makes the paths beside the file
+absolute.
 
 ## An example
 """

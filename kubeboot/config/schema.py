@@ -16,7 +16,8 @@ _HEAD = {"apiVersion": API_VERSION, "kind": KIND}
 
 def to_full_document(spec: ClusterSpec) -> dict[str, Any]:
     """Return a Cluster document with all fields that have a value, including defaults."""
-    return {**_HEAD, **spec.model_dump(mode="json", by_alias=True, exclude_none=True)}
+    applied = {"ssh"} if spec.hosts else None  # It would return to a host that has declined it with null.
+    return {**_HEAD, **spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude=applied)}
 
 
 def to_document(spec: ClusterSpec) -> dict[str, Any]:
@@ -177,6 +178,12 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Networking.metadataAddresses": "the IP addresses of the metadata service; by default those of the "
     "common clouds",
     "Networking.trustedRanges": "further ranges that may reach the restricted ports, in CIDR notation",
+    "ClusterSpec.ssh": "SSH settings for all `hosts`",
+    "SshDefaults.user": "the user to log in as",
+    "SshDefaults.port": "SSH port",
+    "SshDefaults.keyFile": "private key",
+    "SshDefaults.jump": "the jump hosts",
+    "SshDefaults.options": "options of ssh_config",
     "ClusterSpec.hosts": "the cluster's machines, if there is no Ansible inventory",
     "ClusterSpec.hooks": "Ansible playbooks that `kubeboot up` runs, once on each machine",
     "Hooks.before_host": "runs before kubeboot changes anything on the machine",

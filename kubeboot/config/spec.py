@@ -8,7 +8,15 @@ from __future__ import annotations
 import dataclasses
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PrivateAttr
+from pydantic import (
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    PrivateAttr,
+    ValidationInfo,
+    field_validator,
+)
 from pydantic.alias_generators import to_camel
 
 from kubeboot.config.network_traits import TRAITS, Traits
@@ -225,6 +233,38 @@ class SshOptions(Model):
     jump: str | None = None
     options: dict[str, str] = {}
     local: bool = False
+
+
+class SshDefaults(Model):
+    """Defaults for all `hosts`. A host's own value wins, also `null`, and `options` are merged by name."""
+
+    user: str | None = None
+    port: Annotated[int, Field(ge=1, le=65535)] | None = None
+    key_file: str | None = None
+    jump: str | None = None
+    options: dict[str, str] = {}
+
+    def apply(self, host: HostEntry) -> HostEntry:
+        """Return the host with the defaults that it sets neither as a field nor as an option."""
+        own = host.ssh
+        taken = {name.lower() for name in own.options}
+        taken.update(*(names for field, names in _SSH_NAMES.items() if field in own.model_fields_set))
+        fields = {
+            field: value
+            for field, names in _SSH_NAMES.items()
+            if (value := getattr(self, field)) is not None and taken.isdisjoint(names)
+        }
+        if options := {name: value for name, value in self.options.items() if name.lower() not in taken}:
+            fields["options"] = own.options | options
+        return host.model_copy(update={"ssh": own.model_copy(update=fields)}) if fields else host
+
+
+_SSH_NAMES = {
+    "user": ("user",),
+    "port": ("port",),
+    "key_file": ("identityfile",),
+    "jump": ("proxyjump", "proxycommand"),
+}
 
 
 class HostEntry(Model):
@@ -518,10 +558,16 @@ class ClusterSpec(Model):
     addons: dict[str, ComponentDocument] = {}
     addon_templates: AddonTemplates = AddonTemplates()
     node: NodeOptions = NodeOptions()
+    ssh: SshDefaults = SshDefaults()
     hosts: tuple[HostEntry, ...] = ()
     hooks: Hooks = Hooks()
 
     _notation: _Notation = PrivateAttr(default=_Notation())
+
+    @field_validator("hosts")
+    @classmethod
+    def _with_ssh_defaults(cls, hosts: tuple[HostEntry, ...], info: ValidationInfo) -> tuple[HostEntry, ...]:
+        return tuple(map(info.data.get("ssh", SshDefaults()).apply, hosts))
 
     @property
     def leaves_patch_open(self) -> bool:

@@ -22,6 +22,9 @@ from kubeboot.config.problems import FieldPath, Origin, Problem
 MAX_BYTES, MAX_NODES = render.MAX_BYTES, render.MAX_NODES
 
 _TAG = "tag:yaml.org,2002:"
+_MERGE = f"{_TAG}merge"
+_NO_MAPPING = "`<<` needs a mapping or a list of mappings"
+_CONTAINS_ITSELF = "an alias must not contain itself"
 _SCALARS = ("str", "int", "float", "bool", "null")
 _OF_KUBEADM = ("kubeadm.k8s.io/", "kubelet.config.k8s.io/", "kubeproxy.config.k8s.io/")
 _ALWAYS_STRINGS = ("name", "value", "clusterName")
@@ -111,6 +114,10 @@ def _count_values(node: yaml.Node, known: dict[int, int]) -> int:
     return known[id(node)]
 
 
+def _name(key: yaml.Node) -> object:
+    return key.value if isinstance(key, yaml.ScalarNode) else key
+
+
 class _Reader:
     """Reads one document. Aliases are followed, so values are counted again.
 
@@ -140,13 +147,16 @@ class _Reader:
         raw = node.value if isinstance(node, yaml.ScalarNode) and not node.style else None
         return Origin(self._source, node.start_mark.line + 1, raw)
 
-    def _value(self, node: yaml.Node, path: FieldPath) -> Any:  # noqa: ANN401 - YAML is untyped
+    def _count_one(self) -> None:
         self._count += 1
         if self._count > MAX_NODES:
             raise _TooManyValues
+
+    def _value(self, node: yaml.Node, path: FieldPath) -> Any:  # noqa: ANN401 - YAML is untyped
+        self._count_one()
         self._origins[path] = self._origin(node)
         if id(node) in self._ancestors:
-            self._problem(node, path, "an alias must not contain itself")
+            self._problem(node, path, _CONTAINS_ITSELF)
             return UNREADABLE
         self._ancestors.append(id(node))
         try:
@@ -167,8 +177,8 @@ class _Reader:
     def _mapping(self, node: yaml.MappingNode, path: FieldPath) -> dict[str, Any]:
         mapping: dict[str, Any] = {}
         lines: dict[str, int] = {}
-        for key, value in node.value:
-            if self._is_kubeadm and key.tag == f"{_TAG}merge":
+        for key, value in node.value if self._is_kubeadm else self._pairs(node, path):
+            if key.tag == _MERGE:  # For kubeadm, it also overrides the fields before it.
                 mapping |= self._merged(value, path)
                 continue
             name = self._key(key, path)
@@ -185,20 +195,42 @@ class _Reader:
             self._origins[(*path, name)] = dataclasses.replace(self._origins[(*path, name)], line=line)
         return mapping
 
+    def _pairs(self, node: yaml.MappingNode, path: FieldPath) -> list[tuple[yaml.Node, yaml.Node]]:
+        """Return a mapping's own keys and values, and those of `<<` that no earlier mapping has."""
+        pairs: list[tuple[yaml.Node, yaml.Node]] = []
+        names: set[object] = set()
+        pending: list[tuple[yaml.Node, tuple[int, ...]]] = [(node, ())]
+        while pending:
+            source, around = pending.pop()
+            self._count_one()
+            if not isinstance(source, yaml.MappingNode):
+                self._problem(source, path, _NO_MAPPING)
+            elif id(source) in around:
+                self._problem(source, path, _CONTAINS_ITSELF)
+            else:
+                own = [pair for pair in source.value if pair[0].tag != _MERGE]
+                pairs += [pair for pair in own if _name(pair[0]) not in names]
+                names.update(_name(key) for key, _ in own)
+                merges = [pair for pair in source.value if pair[0].tag == _MERGE]
+                for key, _ in merges[1:]:
+                    self._problem(key, path, "`<<` is given twice", "write `<<: [*first, *second]`")
+                for _, value in merges[:1]:
+                    inner = value.value if isinstance(value, yaml.SequenceNode) else [value]
+                    pending += [(each, (*around, id(source))) for each in reversed(inner)]
+        return pairs
+
     def _merged(self, node: yaml.Node, path: FieldPath) -> dict[str, Any]:
         merged: dict[str, Any] = {}
         for source in reversed(node.value) if isinstance(node, yaml.SequenceNode) else (node,):
             if isinstance(fields := self._value(source, path), dict):
                 merged |= fields
             else:
-                self._problem(source, path, "`<<` needs a mapping or a list of mappings")
+                self._problem(source, path, _NO_MAPPING)
         return merged
 
     def _key(self, key: yaml.Node, path: FieldPath) -> str | None:
         if not isinstance(key, yaml.ScalarNode):
             self._problem(key, path, "a key must not be a list or a mapping")
-        elif key.tag == f"{_TAG}merge":
-            self._problem(key, path, "merge keys (`<<`) are not supported", "write out the fields")
         elif key.tag != f"{_TAG}str":
             shown = f"`{key.value}`" if key.value else "(empty)"
             self._problem(key, path, f"the key {shown} is not a string in YAML", f'quote it: "{key.value}"')

@@ -435,6 +435,7 @@ def access(name: str, variables: Variables, folder: Path) -> Access:
         user=_text(variables, _USER),
         port=_port(port) if port else None,
         key_file=_file(key_file, folder) if key_file else None,
+        written_key_file=key_file if key_file and key_file.startswith("~") else None,
         options=tuple(option for option in options if option[0] != "-F"),
         config=_file(config, folder) if config else None,
         password=_text(variables, _PASSWORD),

@@ -52,6 +52,8 @@ class Access:
     """The only host keys to trust: public keys, or their fingerprints."""
     local: bool = False
     """True for the machine on which kubeboot runs."""
+    written_key_file: str | None = dataclasses.field(default=None, compare=False)
+    """`key_file` as the user has written it, if that is the same in every checkout and home directory."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -115,6 +117,8 @@ class Inventory:
     """The members that the cluster has listed, but whose addresses are invalid or lead to other machines."""
     without_role: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """The hosts of an Ansible inventory that are not among `machines`, each with its groups."""
+    defaults: Access = Access()
+    """The key and the options of the section `ssh`, for machines that are no longer listed."""
 
     def with_role(self, role: Role) -> tuple[Machine, ...]:
         """Return the machines with this main role."""
@@ -298,19 +302,20 @@ def is_line(text: str) -> bool:
 # `hosts` of the Cluster file.
 
 
-def from_cluster_file(spec: ClusterSpec, source: str) -> Inventory:
+def from_cluster_file(spec: ClusterSpec, source: str, written: Mapping[str, str] | None = None) -> Inventory:
     """Return the inventory in the Cluster file. Each role becomes a group."""
     try:
-        machines = tuple(_machine(entry) for entry in spec.hosts)
+        machines = tuple(from_host(entry, written or {}) for entry in spec.hosts)
     except ValueError as error:
         raise inventory_error(source, "cannot be used", "fix the problem shown above", str(error)) from None
     groups = {GROUPS[role]: tuple(m.name for m in machines if role in m.roles) for role in ROLES.values()}
-    return require_usable(
-        Inventory(source, machines, {group: names for group, names in groups.items() if names})
-    )
+    groups = {group: names for group, names in groups.items() if names}
+    defaults = Access(key_file=spec.ssh.key_file, options=tuple(spec.ssh.options.items()))
+    return require_usable(Inventory(source, machines, groups, defaults=defaults))
 
 
-def _machine(entry: HostEntry) -> Machine:
+def from_host(entry: HostEntry, written: Mapping[str, str]) -> Machine:
+    """Return the machine of an entry. `written` has the text in the file for resolved paths."""
     return Machine(
         name=entry.name,
         roles=frozenset({ROLES[entry.role]}),
@@ -319,6 +324,7 @@ def _machine(entry: HostEntry) -> Machine:
             user=entry.ssh.user,
             port=entry.ssh.port,
             key_file=entry.ssh.key_file,
+            written_key_file=written.get(entry.ssh.key_file or ""),
             options=tuple(_options(entry)),
             host_keys=(parse_host_key(entry.ssh.host_key),) if entry.ssh.host_key else (),
             local=entry.ssh.local,

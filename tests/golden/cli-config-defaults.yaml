@@ -107,5 +107,7 @@ addonTemplates:
 node:
   labels: {}
   kubeletExtraArgs: []
+ssh:
+  options: {}
 hosts: []
 hooks: {}

@@ -23,7 +23,7 @@ from kubeboot.pki import addresses
 MAX_BYTES = 16_000
 """EC2 accepts 16 KB of user data."""
 _JOIN_FIELDS = ("apiVersion", "kind", "artifacts", "openFirewall")
-_FLEET_FIELDS = ("hosts", "hooks", "clusterID")
+_FLEET_FIELDS = ("ssh", "hosts", "hooks", "clusterID")
 _SHARED_NODE_FIELDS = ("criSocket", "kubeletExtraArgs")
 
 

@@ -18,7 +18,7 @@ from kubeboot.fleet.runs import outages, staged_run
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.preflight.model import Finding
 
-_MACHINE_FIELDS = {"node", "hosts", "hooks", "addons", "addon_templates"}
+_MACHINE_FIELDS = {"node", "ssh", "hosts", "hooks", "addons", "addon_templates"}
 
 
 @dataclasses.dataclass(frozen=True)

@@ -10,13 +10,13 @@ from typing import TypeVar
 from kubeboot import errors
 from kubeboot.actions.setup import endpoint_network
 from kubeboot.config import endpoint
-from kubeboot.config.node import ROLES
 from kubeboot.config.spec import ClusterSpec, HostEntry
 from kubeboot.fleet.access import api_address, connect, login
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.model import machine_addresses
 from kubeboot.host.ssh.host import SshHost
-from kubeboot.inventory.model import Access, Machine
+from kubeboot.inventory import model
+from kubeboot.inventory.model import Machine
 from kubeboot.kube.objects import own_node
 from kubeboot.plans import node_settings
 
@@ -51,8 +51,8 @@ def with_hosts(spec: ClusterSpec, given: Sequence[HostEntry], opener: login.Open
 
     The control planes of a new cluster without workers run workloads.
     """
-    logins = {e.name: Access(e.ssh.host, e.ssh.user, e.ssh.port, e.ssh.key_file) for e in given}
-    listed = [Machine(e.name, frozenset({ROLES[e.role]}), logins[e.name]) for e in given]
+    given = [spec.ssh.apply(entry) for entry in given]
+    listed = [model.from_host(entry, {}) for entry in given]
     with _connect(listed, opener) as machines:
         addresses = [_node_address(spec, machine) for machine in machines]
     if same := _duplicates(machines, _node_name):

@@ -6,12 +6,14 @@ import base64
 import contextlib
 import dataclasses
 import json
+import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
-from kubeboot.config import cri, syntax
+from kubeboot.config import cri, syntax, workstation_paths
 from kubeboot.config.spec import NodeOptions, Taint
 from kubeboot.inventory import host_keys, model
 from kubeboot.inventory.host_keys import KnownHostsLines
@@ -178,13 +180,24 @@ def from_field(text: str) -> Any:  # noqa: ANN401 - JSON
 
 
 def with_common_ssh_options(machine: Machine, inventory: Inventory) -> Machine:
-    """Return the machine with the ssh options that all machines of the user's inventory have in common."""
+    """Return a machine that is no longer listed, with its key in this checkout, or else the default key.
+
+    It gets the ssh options that all listed machines have in common, or else the default ones.
+    """
+    access, defaults = machine.access, inventory.defaults
     common = {(other.access.options, other.access.config) for other in inventory.machines}
-    if len(common) != 1:
-        return machine
-    ((options, config),) = common
-    access = machine.access
-    access = dataclasses.replace(access, options=(*access.options, *options), config=config)
+    options, config = common.pop() if len(common) == 1 else (defaults.options, access.config)
+    beside = (
+        each for source in inventory.source.split(", ") for each in workstation_paths.directories_of(source)
+    )
+    own = access.key_file and workstation_paths.find(os.path.expanduser(access.key_file), (Path(), *beside))  # noqa: PTH111
+    access = dataclasses.replace(
+        access,
+        key_file=own or defaults.key_file or access.key_file,
+        written_key_file=access.key_file,
+        options=(*access.options, *options),
+        config=config,
+    )
     return dataclasses.replace(machine, access=access)
 
 
@@ -206,7 +219,7 @@ def _data(machine: Machine) -> dict[str, Any]:
             "host": access.host or (machine.address if access.local else None),
             "user": access.user,
             "port": access.port,
-            "key_file": access.key_file,
+            "key_file": access.written_key_file or access.key_file,
             "options": _safe_options(access.options),
             "host_keys": access.host_keys,
         },

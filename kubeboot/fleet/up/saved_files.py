@@ -45,6 +45,7 @@ def read_cluster_file(path: Path, given: Sequence[HostEntry]) -> ClusterSpec | N
     if not spec.hosts:
         raise _exists(path, "lists no machines", _ELSEWHERE)
     with_key = any(entry.ssh.key_file for entry in given)
+    given = [spec.ssh.apply(entry) for entry in given]
     saved, wanted = ({_describe(entry, with_key) for entry in hosts} for hosts in (spec.hosts, given))
     if saved != wanted:
         sides = (("lists", saved - wanted), ("lacks", wanted - saved))

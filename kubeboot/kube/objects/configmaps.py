@@ -32,6 +32,7 @@ _HASH_ANNOTATION = "kubeadm.kubernetes.io/component-config.hash"
 _STORED_ELSEWHERE: Mapping[str, Any] = {
     "cluster_id": True,
     "node": True,
+    "ssh": True,
     "hosts": True,
     "hooks": True,
     "addons": True,

@@ -114,6 +114,7 @@ FILES = {
     **{f"Artifacts.{name}": LEFT_OUT for name in ("lockFile", "cacheDir", "bundleKeyFile")},
     **{f"Hooks.{name}": LEFT_OUT for name in Hooks.model_fields},
     "SshOptions.keyFile": LEFT_OUT,
+    "SshDefaults.keyFile": LEFT_OUT,
     "ClusterSpec.registryCredentialsFile": OF_MACHINES,
     "Registry.caFile": OF_MACHINES,
     **{f"ExternalEtcd.{name}": OF_MACHINES for name in ("caFile", "certFile", "keyFile")},
