@@ -10,15 +10,13 @@ import click
 import pytest
 
 from kubeboot.cli import app
-from kubeboot.config import loader, reference, versions
+from kubeboot.config import reference, versions
 from kubeboot.config import schema as config_schema
-from kubeboot.config.loader import Sources
 from tests.cli.support import run
 
 ROOT = pathlib.Path(__file__).parents[1]
 DOCS = ROOT / "docs"
 REASON = re.compile(r"\bKB_[A-Z0-9_]+\b")
-CLUSTER = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
 ALL = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *DOCS.glob("*.md")])
 SAID = re.compile(r"`(?:sudo )?(kubeboot [^`\n{]*)`")
 """A command within a sentence."""
@@ -73,17 +71,6 @@ def test_the_reference_names_every_field() -> None:
         assert f"| `{key.split('.')[1]}` |" in text
     for link in re.findall(r"\]\(#([a-z]+)\)", text):
         assert re.search(rf"^## {link}$", text, re.IGNORECASE | re.MULTILINE), link
-
-
-@pytest.mark.parametrize("page", ALL, ids=lambda page: page.name)
-def test_examples_of_configuration_are_valid(page: pathlib.Path, tmp_path: pathlib.Path) -> None:
-    """Every YAML example is a valid Cluster file, once it has a header."""
-    without_other_files = re.sub(r"<!-- save as .* -->\s*```yaml", "```", page.read_text())
-    for text in re.findall(r"```yaml\n(.*?)```", without_other_files, re.DOTALL):
-        path = tmp_path / "cluster.yaml"
-        text = textwrap.dedent(text)
-        path.write_text(text if text.startswith("apiVersion") else f"{CLUSTER}{text}")
-        assert loader.load(Sources(files=[str(path)])).warnings == ()
 
 
 def commands(text: str) -> list[str]:

@@ -211,7 +211,7 @@ def check_repository(text: str) -> tuple[str | None, str | None]:
 def check_absolute_path(text: str) -> str | None:
     """Check for an absolute path without `..`."""
     if not text.startswith("/"):
-        return "is not an absolute path"
+        return "is not an absolute path" if text else "is empty"
     if "\0" in text or "\n" in text:
         return "contains a line break or a NUL character"
     return "contains `..`" if ".." in text.split("/") else None

@@ -42,6 +42,8 @@ COMMANDS = [
     with_ssh(options={"ForwardAgent": "yes"}),
     *(with_ssh(**{name: text}) for name in ("user", "host", "jump") for text in ("$(program)", "-oa", "a b")),
     with_ssh(local=True),
+    *({"ssh": {name: "$(program)"}} for name in ("user", "jump")),
+    {"ssh": {"options": {"ProxyCommand": "program"}}},
     {"hosts": [{"name": "$(program)"}]},
     {"artifacts": {"cache_dir": "/shared"}},
     {"patches": {"directory": ""}},
@@ -57,6 +59,7 @@ HARMLESS = [
     {"kubelet": {"maxPods": 60, "systemReserved": {"memory": "1Gi"}}, "addons": {"gateway": {}}},
     with_ssh(user="vagrant", keyFile="key", jump="ops@[fd00::1]:22"),
     with_ssh(options={"StrictHostKeyChecking": "no", "ProxyCommand": "none"}),
+    {"ssh": {"user": "ops", "port": 22, "keyFile": "key", "options": {"Compression": "yes"}}},
     {"hooks": {}, "etcd": {"snapshots": {"command": ""}}},
 ]
 MODES = {(0o644, 0o755): False, (0o644, 0o1777): False, (0o666, 0o755): True, (0o600, 0o777): True}
@@ -96,6 +99,7 @@ NEED_TRUST = """
     artifacts.lockFile artifacts.cacheDir artifacts.locked registries registryCredentialsFile kubelet
     dns.corefile dns.extraCorefile audit.policyFile audit.log.path admission oidc containerd patches addons
     addonTemplates node.kubeletExtraArgs node.criSocket hosts.criSocket hosts.ssh.options hosts.ssh.local
+    ssh.options
 """.split()  # noqa: SIM905
 """A new setting is refused. Add it here, or else to `harmless_settings.INERT` once you know that it is."""
 
