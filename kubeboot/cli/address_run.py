@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import urlsplit
@@ -17,7 +17,7 @@ from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.fleet_selection import Fleet
 from kubeboot.cli.runtime import Examined, Runtime, current_runtime
 from kubeboot.components.cluster import identity, succession
-from kubeboot.config.spec import ClusterSpec, HostEntry
+from kubeboot.config.spec import ClusterSpec, HostEntry, SshDefaults
 from kubeboot.fleet.access import kubeconfig
 from kubeboot.fleet.discovery import from_addresses
 from kubeboot.fleet.options import FleetResult
@@ -36,7 +36,7 @@ def select(ctx: click.Context) -> Fleet:
     saved = saved_files.read_cluster_file(path, given)
     resolver = Resolver(ctx, LocalView(), (str(path),) if saved else ())
     loaded, files = fleet_selection.load_config(resolver), SavedFiles(runtime, resolver.files)
-    if loaded.spec.hosts != (saved.hosts if saved else ()):
+    if _without_logins(loaded.spec.hosts) != _without_logins(saved.hosts if saved else ()):
         raise errors.UsageProblem(
             "--control-plane cannot be used with a configuration that lists `hosts`",
             hint="list all machines under `hosts`, and omit --control-plane and --worker",
@@ -72,6 +72,11 @@ def select(ctx: click.Context) -> Fleet:
 
     options = dataclasses.replace(options, from_addresses=True, before_creation=announce, before_changes=save)
     return Fleet(options, prompter, files)
+
+
+def _without_logins(hosts: Sequence[HostEntry]) -> list[dict[str, Any]]:
+    """The section `ssh` of another file may add to the saved logins."""
+    return [entry.model_dump(exclude={"ssh": set(SshDefaults.model_fields)}) for entry in hosts]
 
 
 def _cluster_file(params: Mapping[str, Any]) -> Path:

@@ -23,7 +23,8 @@ def parse(text: str, option: str) -> SshOptions:
         if ":" in host or _ONLY_NUMBERS.fullmatch(host):
             host = str(ipaddress.ip_address(host))
         if model.is_host(host) and (not at or model.is_user(user)):
-            return SshOptions(host=host, user=user or None, port=port)
+            given = {"host": host, "user": user or None, "port": port}  # None would decline a default.
+            return SshOptions.model_validate({name: each for name, each in given.items() if each is not None})
     except ValueError:
         pass
     shown = f"{user.partition(':')[0]}:***@{rest}" if ":" in user else text

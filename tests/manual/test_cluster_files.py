@@ -33,7 +33,7 @@ def _examples(page: Path) -> Iterator[str]:
         text = textwrap.dedent(block)
         keys = set(re.findall(r"(?m)^(\w+):", text))
         if "apiVersion" in keys:
-            if re.search(r"(?m)^kind: Cluster$", text):
+            if language != "console" and re.search(r"(?m)^kind: Cluster$", text):
                 yield text
         elif "jobs" not in keys and (language == "yaml" or (not language and keys and keys <= fields)):
             yield _HEAD + text
