@@ -24,6 +24,7 @@ NEW = settings.resolve_cluster(
 )
 NOT_STORED = (
     "clusterID",
+    "ssh",
     "hosts",
     "hooks.",
     "artifacts.",

@@ -25,7 +25,7 @@ PATH = "/srv/own/file"
 SCHEMA, COMPONENTS = ClusterSpec.model_json_schema(by_alias=True), component_schema.for_version("")
 IS_PATH = re.compile(r"(file|path|dir|directory|bundle|conf)$", re.IGNORECASE)
 NOT_ON_MACHINES = re.compile(
-    r"artifacts\..*|hosts\.ssh\.keyFile"  # read where kubeboot runs
+    r"artifacts\..*|(hosts\.)?ssh\.keyFile"  # read where kubeboot runs
     r"|etcd\.dataDir|etcd\.snapshots\.directory|audit\.log\.path"
     r"|kubelet\.(podLogs|volumePlugin)Dir"  # created
     r"|kubelet\.staticPodPath"  # cannot be changed
