@@ -42,6 +42,13 @@ def agrees(runtime: Runtime, question: str) -> bool:
     return ask(runtime, question + " type `yes`: ") in ("yes", "y")
 
 
+def deletion_prompt(runtime: Runtime, *, yes: bool) -> Callable[[tuple[str, ...]], bool]:
+    """Return a prompt that confirms the deletion of API objects. Without a terminal the answer is no."""
+    return lambda names: (
+        yes or (is_interactive(runtime) and agrees(runtime, f"delete {', '.join(names)}, with any data?"))
+    )
+
+
 def require_yes(runtime: Runtime, question: str) -> None:
     """Ask whether the command may go on, and end it with an error unless the answer is yes."""
     if not agrees(runtime, question):

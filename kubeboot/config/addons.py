@@ -1,4 +1,4 @@
-"""Addon definitions, built-in or user-defined: a description (addon.yaml) and a template of objects."""
+"""Addon definitions, built-in or user-defined: a description, and objects or a template of them."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ from kubeboot import errors, render
 from kubeboot.config import url_credentials
 from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.option_limits import Rejects
-from kubeboot.config.problems import did_you_mean
+from kubeboot.config.problems import FieldPath, Problem, did_you_mean
 from kubeboot.config.spec import AddonTemplate, ClusterSpec, Model
 from kubeboot.quoting import arg
 
 DESCRIPTION, OBJECTS = "addon.yaml", "objects.yaml.j2"
 MAX_TEMPLATE_BYTES = 32 << 20
+HEALTH_SECONDS = 120
 ENABLED = "enabled"
 """The option that every addon has. Setting it to false removes the addon."""
 MANAGED = "managed"
@@ -94,7 +95,7 @@ class Question(Model):
     ask: str
     path: Annotated[str, Field(pattern="^/")]
     expect: str = ""
-    seconds: Annotated[int, Field(ge=1, le=3600)] = 120
+    seconds: Annotated[int, Field(ge=1, le=3600)] = HEALTH_SECONDS
 
 
 class Rendering(Model):
@@ -116,18 +117,38 @@ class Description(Model):
     `service` is the Service (NAMESPACE/NAME) at which clients outside the cluster reach the addon.
     `login` is the ServiceAccount (NAMESPACE/NAME) whose token the page requires. Such a page is reached by
     separate connections, because the API server removes tokens from the requests that it proxies.
+    `plain` objects are no template, and come from a directory of manifests.
     """
 
     title: str
     images: dict[str, str] = Field(default={})
     options: dict[str, Option] = Field(default={})
     needs: tuple[str, ...] = ()
-    question: Question
+    question: Question | None = None
     page: Annotated[str, Field(pattern="^$|^/.+/proxy/")] = ""
     alias: str = ""
     service: _NamespacedName = ""
     login: _NamespacedName = ""
     rendering: Rendering | None = None
+    plain: bool = False
+
+    @property
+    def check(self) -> str:
+        """What the health check asks."""
+        return self.question.ask if self.question else "Are its workloads rolled out?"
+
+
+class InvalidDescription(ValueError):
+    """A field of addon.yaml is wrong."""
+
+    def __init__(self, path: FieldPath, problem: str) -> None:
+        super().__init__(f"{DESCRIPTION}: {Problem(path, problem)}")
+        self.path, self.problem = path, problem
+
+
+def is_plain(files: AddonTemplate | None) -> bool:
+    """Return whether these are the files of a directory of manifests."""
+    return files is not None and files.description.get("plain") is True
 
 
 @dataclasses.dataclass(frozen=True)
@@ -268,30 +289,31 @@ def parse(name: str, files: AddonTemplate, *, is_own: bool = True) -> Addon:
             json.dumps(files.description), by_alias=True, by_name=False
         )
     except (pydantic.ValidationError, TypeError) as error:
-        raise ValueError(f"{DESCRIPTION}: {_first_problem(error)}") from None
-    for reference in description.images.values():
+        raise InvalidDescription(*_first_problem(error)) from None
+    for key, reference in description.images.items():
         if not is_pinned_image(reference):
-            raise ValueError(
-                f"{DESCRIPTION}: `{reference}` must have a registry and a version, as in"
-                " docker.io/library/nginx:1.29.1"
+            raise InvalidDescription(
+                ("images", key),
+                f"`{reference}` must have a registry and a version, as in docker.io/library/nginx:1.29.1",
             )
     for option, about in description.options.items():
+        at = ("options", option)
         if option == ENABLED:
-            raise ValueError(f"{DESCRIPTION}: the option `{ENABLED}` is built into every addon")
+            raise InvalidDescription(at, f"the option `{ENABLED}` is built into every addon")
         if about.default is not None and not _is_of_type(about.default, about.type):
-            raise ValueError(f"{DESCRIPTION}: the default of `{option}` must be a {about.type}")
+            raise InvalidDescription(at, f"the default of `{option}` must be a {about.type}")
         if unknown := set(about.images) - set(description.images):
-            raise ValueError(f"{DESCRIPTION}: `{option}` needs the unknown image `{min(unknown)}`")
+            raise InvalidDescription(at, f"`{option}` needs the unknown image `{min(unknown)}`")
     return Addon(name, description, files.objects, files if is_own else None)
 
 
-def _first_problem(error: Exception) -> str:
+def _first_problem(error: Exception) -> tuple[FieldPath, str]:
     if not isinstance(error, pydantic.ValidationError):
-        return str(error)
+        return (), str(error)
     found = error.errors(include_url=False)  # a misspelt field is also missing
     detail = next((each for each in found if each["type"] == "extra_forbidden"), found[0])
     message = "unknown field" if detail["type"] == "extra_forbidden" else detail["msg"]
-    return f"{'.'.join(map(str, detail['loc']))}: {message}"
+    return detail["loc"], message
 
 
 @functools.cache

@@ -109,12 +109,21 @@ def load_all(text: str | bytes, *, compatible: bool = False) -> Iterator[Any]:
     `compatible` is for addon templates, which are written for PyYAML's types:
     strings remain strings, and a merge key does not replace the keys before it.
     """
+    return (document for _, document in load_with_lines(text, compatible=compatible))
+
+
+def load_with_lines(
+    text: str | bytes, *, compatible: bool = False, unique_keys: bool = False
+) -> Iterator[tuple[int, Any]]:
+    """Like `load_all`, with each document's line. `unique_keys` finds a forgotten `---`, among others."""
     parser = yaml.CSafeLoader(text)
-    reader = _Reader(parser.get_event, compatible)
+    reader = _Reader(parser.get_event, compatible, unique_keys)
     try:
         while (event := reader.next_event()) is not None:
-            if isinstance(event, yaml.DocumentStartEvent) and (document := reader.document()) is not None:
-                yield document
+            if isinstance(event, yaml.DocumentStartEvent):
+                first = reader.next_event()
+                if (document := reader.document(first)) is not None:
+                    yield first.start_mark.line + 1, document
     except yaml.YAMLError as error:
         if type(error) is yaml.MarkedYAMLError:  # The text is YAML, but the reader refuses a value.
             line = error.problem_mark.line + 1 if error.problem_mark else 1
@@ -134,15 +143,15 @@ def _plain(text: str, compatible: bool) -> Scalar:
 class _Reader:
     """Builds values directly from the parser's events, in a fraction of the time of PyYAML's constructor."""
 
-    def __init__(self, next_event: Callable[[], Any], compatible: bool) -> None:
+    def __init__(self, next_event: Callable[[], Any], compatible: bool, unique_keys: bool) -> None:
         self.next_event = next_event
-        self._compatible = compatible
+        self._compatible, self._unique_keys = compatible, unique_keys
         self._anchors: dict[str, tuple[Any, int, int]] = {}
         self._alias_bytes = 0
 
-    def document(self) -> Any:  # noqa: ANN401 - YAML is untyped
+    def document(self, first: Any) -> Any:  # noqa: ANN401 - YAML is untyped
         self._anchors, self._alias_bytes = {}, 0
-        return self._node(self.next_event(), 0)
+        return self._node(first, 0)
 
     def _node(self, event: Any, depth: int, *, is_key: bool = False) -> Any:  # noqa: ANN401
         kind = type(event)
@@ -184,12 +193,17 @@ class _Reader:
                 items.append(node(event, depth))
             return items
         mapping: dict[str, Any] = {}
+        written = set[str]()
         while type(event := next_event()) is not yaml.MappingEndEvent:
             key, value = node(event, depth, is_key=True), node(next_event(), depth)
             if key == _MERGE and not getattr(event, "style", None):
                 mapping = _merged(value) | mapping if self._compatible else mapping | _merged(value)
+            elif self._unique_keys and key in written:
+                problem = "a key is repeated; remove it, or separate two objects with `---`"
+                raise yaml.MarkedYAMLError(problem=problem, problem_mark=event.start_mark)
             else:
                 mapping[key] = value
+                written.add(key)
         return mapping
 
 

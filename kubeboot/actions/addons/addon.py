@@ -14,7 +14,7 @@ from kubeboot.actions.machine import affiliation, artifact_source, membership, n
 from kubeboot.actions.machine.run_plan import dry_run, interruptible, run_plan
 from kubeboot.actions.removal.remove_node import local_api_or_endpoint
 from kubeboot.actions.setup import existing_settings
-from kubeboot.components.optional_addons import apply, enabled_addons, removal, unmanaged
+from kubeboot.components.optional_addons import apply, consent, enabled_addons, removal, unmanaged
 from kubeboot.components.optional_addons.health_check import AddonWorks
 from kubeboot.config import addons, derived, existing_cluster
 from kubeboot.config.addons import Addon
@@ -53,6 +53,7 @@ class AddonOptions:
     """The client of a workstation, which replaces `kubeconfig`. The local machine is then left alone."""
     read_listeners: conflicts.ReadListeners | None = None
     """How a workstation finds the ports that are in use on Nodes."""
+    confirm_deletion: consent.Confirm = lambda names: False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -249,6 +250,7 @@ def _run(plan: Plan, options: AddonOptions, host: HostView, api: Api, emit: Emit
         dry_run(plan, host.name, host, api, emit)
         return AddonResult(options.name, 0, 0, 0.0)
     _raise_if_blocked(plan, View(host, api))
+    plan = consent.add_to(plan, consent.require(plan, View(host, api), options.confirm_deletion))
     if host is NO_MACHINE:
         outcome = _run_through_api(plan, api, emit)
     else:

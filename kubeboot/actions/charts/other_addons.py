@@ -11,7 +11,7 @@ import yaml
 from kubeboot import errors, render, user_files
 from kubeboot.components.optional_addons import objects
 from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_kinds
-from kubeboot.config import addons
+from kubeboot.config import addons, plain_addons
 from kubeboot.config.addons import DESCRIPTION, OBJECTS, Addon
 from kubeboot.config.built_in_kinds import group_of
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
@@ -60,7 +60,7 @@ class OtherAddons:
     def _definitions(self, group: str) -> dict[Kind, Definition]:
         found = {}
         homes = (render.template_directory("addons"), self._directory.parent)
-        for directory in (path.parent for home in homes for path in sorted(home.glob(f"*/{OBJECTS}"))):
+        for directory in (path for home in homes for path in sorted(home.glob("[!.]*/"))):
             with contextlib.suppress(*_UNREADABLE):
                 addon = _read(directory)
                 if directory != self._directory and group in addon.template and CRD in addon.template:
@@ -70,6 +70,8 @@ class OtherAddons:
 
 
 def _read(directory: Path) -> Addon:
+    if not any((directory / name).exists() for name in (DESCRIPTION, OBJECTS)):
+        return addons.parse(directory.name, plain_addons.read(directory)[0])
     description = render.load_untrusted(user_files.read_text(directory / DESCRIPTION, render.MAX_BYTES))
     text = user_files.read_text(directory / OBJECTS, addons.MAX_TEMPLATE_BYTES)
     return addons.parse(directory.name, AddonTemplate(description=description, objects=text))

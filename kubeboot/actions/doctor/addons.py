@@ -11,7 +11,6 @@ from kubeboot.components.optional_addons.health_check import AddonWorks
 from kubeboot.config import addons
 from kubeboot.config.addon_addresses import GATEWAY, uses_node_addresses
 from kubeboot.kube.records import addon_records
-from kubeboot.kube.records.addon_records import LABEL
 from kubeboot.preflight.addon_addresses import gateway_nodes, host_port_conflicts
 from kubeboot.preflight.model import Finding
 from kubeboot.quoting import arg
@@ -29,8 +28,8 @@ def enabled_addons(context: DoctorContext) -> Iterable[Finding]:
             hint = "set addonTemplates.directory to the addon's location, or run `kubeboot addon disable`"
             message = f"the addon {record.name} is enabled, but this kubeboot has no files for it"
             yield Finding(f"Addon-{record.name}", message, hint, "warning")
-        elif problem := AddonWorks.of(known[record.name], record.objects).problem(context.api):
-            hint = f"run `kubectl get pods -A -o wide -l {LABEL}={arg(record.name)}` and read the pods' logs"
+        elif problem := (works := AddonWorks.of(known[record.name], record.objects)).problem(context.api):
+            hint = f"run `{works.listing}` and read the pods' logs"
             yield Finding(f"Addon-{record.name}", f"the addon {record.name} is unhealthy: {problem}", hint)
         if record.name == GATEWAY and uses_node_addresses(record.options):
             yield from host_port_conflicts(context.api, gateway_nodes(record.options, context.api))

@@ -193,7 +193,7 @@ def _describe(state: AddonState) -> str:
     elif record is not None:
         status = f"enabled, but not working: {state.problem}" if state.problem else "enabled and working"
     lines = [f"{addon.name}: {addon.description.title}", "", f"state:    {status}"]
-    lines += [f"check:    {addon.description.question.ask}"]
+    lines += [f"check:    {addon.description.check}"]
     lines += [f"needs:    {name}" for name in addon.description.needs]
     lines += [f"address:  {address}" for address in state.addresses]
     lines += [f"image:    {image}" for image in addon.images.values()]
@@ -223,6 +223,7 @@ _change_options = options.combine(cluster_options, options.dry_run_option, optio
 @click.argument("name", metavar="NAME")
 @click.option("--set", multiple=True, metavar="OPTION=VALUE", help="set an addon option; repeatable")
 @click.option("--no-wait", is_flag=True, help="apply the objects without waiting for the health check")
+@click.option("-y", "--yes", is_flag=True, help="do not ask before deleting custom objects or volumes")
 @_templates_option
 @options.make_bundle_option("load the addon's images from this bundle")
 @_change_options
@@ -272,6 +273,7 @@ def _read_options(
         api=remote.api if remote else None,
         read_listeners=selection.read_listeners if remote else None,
         dry_run=params["dry_run"],
+        confirm_deletion=prompt.deletion_prompt(current_runtime(ctx), yes=params["yes"]),
         **own,
     )
 
@@ -412,7 +414,7 @@ def import_(
 )
 @click.argument("name", metavar="NAME")
 @click.option("--delete-volumes", is_flag=True, help="also delete the addon's volumes and their data")
-@click.option("-y", "--yes", is_flag=True, help="do not ask before deleting volumes")
+@click.option("-y", "--yes", is_flag=True, help="do not ask before deleting custom objects or volumes")
 @_change_options
 @click.pass_context
 def disable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters

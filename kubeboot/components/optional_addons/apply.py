@@ -43,6 +43,7 @@ class RequireApplicable(ApiStep, CheckOnly):
     expected_namespaces: frozenset[str] = frozenset()
     can_take_back: bool = True
     """False if `managed` is the addon's own option, so that the configuration cannot have asked for that."""
+    is_plain: bool = dataclasses.field(default=False, repr=False)
 
     def _check(self, view: View) -> Check:
         if not self.can_take_back and (refusal := unmanaged.refuse_own_option(view.api, self.addon)):
@@ -95,7 +96,7 @@ class RequireApplicable(ApiStep, CheckOnly):
         elif not resource["namespaced"] or key.namespace in (*self.expected_namespaces, *_SYSTEM_NAMESPACES):
             return None
         elif not key.namespace:
-            problem, hint = "it has no metadata.namespace", "add that field in the addon's template"
+            problem, hint = "it has no metadata.namespace", "add that field in the addon's files"
         elif api.get("v1", "Namespace", key.namespace) is None:
             problem, hint = (
                 "its namespace does not exist",
@@ -107,7 +108,8 @@ class RequireApplicable(ApiStep, CheckOnly):
 
     def _refused(self, obj: Object, live: Object | None, error: errors.KubebootError) -> Blocked:
         key = ObjectKey.of(obj)
-        hint = error.hint or f"`kubeboot addon show {arg(self.addon)}` describes the options"
+        options = f"`kubeboot addon show {arg(self.addon)}` describes the options"
+        hint = error.hint or ("correct the object in the addon's directory" if self.is_plain else options)
         if key.kind == "PersistentVolumeClaim" and live is not None:
             spec = live["spec"]
             hint = (
@@ -228,7 +230,8 @@ class EnsureJob(EnsureObject):
         except ApiError as error:
             if error.status != _INVALID:
                 raise
-            return Drift(f"run {describe_object(obj)} again: it has changed", "change")
+            summary = f"run {describe_object(obj)} again: it has changed"
+            return Drift(summary, "change", deletes=(ObjectKey.of(obj).stable_name,))
 
     def apply(self, target: Target, values: Values) -> None:
         try:

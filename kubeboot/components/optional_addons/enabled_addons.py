@@ -93,8 +93,14 @@ def steps(
         guard = unmanaged.removal_guard(spec, name, f"{GROUP}/{name}", requires)
         guard += field_managers.take_back(spec, name, f"{GROUP}/{name}", requires)
         before = (*requires, *(step.id for step in guard))
-        found += (*guard, *removal.steps(name, requires=before, together_with=set(disabled) - {name}))
+        others = set(disabled) - {name}
+        found += (*guard, *removal.steps(name, requires=before, together_with=others, keep=_keys(objects)))
     return tuple(found)
+
+
+def _keys(objects_by_addon: Mapping[str, tuple[Object, ...]]) -> frozenset[ObjectKey]:
+    """No addon deletes these, so an object that moves to another one survives whichever is applied first."""
+    return frozenset(ObjectKey.of(obj) for objects in objects_by_addon.values() for obj in objects)
 
 
 def _needs(addon: Addon, spec: ClusterSpec) -> tuple[str, ...]:
@@ -149,7 +155,8 @@ def _steps(
         on=CLUSTER,
         requires=frozenset(step.id for step in applied),
         addon=addon.name,
-        keep=frozenset(record.objects),
+        keep=_keys(objects_by_addon),
+        is_plain=addon.description.plain,
         handover=handover,
     )
     end = EnsureRecord(
@@ -201,6 +208,7 @@ def _require_applicable(
         requires=frozenset(requires),
         addon=addon.name,
         can_take_back=addon.can_be_handed_over,
+        is_plain=addon.description.plain,
         objects=tuple(obj for obj in objects if not Kind.of(obj).is_among(own_kinds)),
         expected_kinds=frozenset(dependencies.defined_kinds(of_run)),
         expected_namespaces=dependencies.defined_namespaces(of_run) | {key.namespace or "" for key in logins},
@@ -262,7 +270,7 @@ def works_step(addon: Addon, objects: Iterable[ObjectKey]) -> Step:
     """Return the step that waits until the addon passes its health check."""
     return waits.Await(
         id=f"{GROUP}/{addon.name}/works",
-        title=f"Check the health of {addon.name}: {addon.description.question.ask}",
+        title=f"Check the health of {addon.name}: {addon.description.check}",
         on=CLUSTER,
         requires=frozenset({f"{GROUP}/{addon.name}/"}),
         condition=AddonWorks.of(addon, objects),
@@ -392,7 +400,7 @@ def rank(key: ObjectKey) -> int:
     """Return the position of an object in the order in which objects are applied."""
     if key.kind in _FIRST:
         return _NAMESPACE
-    if key.kind in WORKLOADS:
+    if key.kind in (*WORKLOADS, "Pod"):
         return _WORKLOAD
     return {ENTRANCES: _ENTRANCE, CUSTOM: _CUSTOM}.get(stage(key), _SETTING)
 

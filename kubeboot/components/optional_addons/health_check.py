@@ -9,7 +9,7 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.components.optional_addons import manual_rollouts, store_login
 from kubeboot.components.optional_addons.handover import has_substitute
-from kubeboot.config.addons import Addon, Question
+from kubeboot.config.addons import HEALTH_SECONDS, Addon, Question
 from kubeboot.config.manifests import WORKLOADS
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
@@ -25,25 +25,36 @@ class AddonWorks:
     """The addon's pods are rolled out, and the response to its health check has the expected field."""
 
     name: str
-    question: Question
+    question: Question | None
     workloads: tuple[ObjectKey, ...] = ()
     login: ObjectKey | None = None
     """The Secret whose password the health check needs."""
+    labels_pods: bool = dataclasses.field(default=True, repr=False)
 
     @classmethod
     def of(cls, addon: Addon, objects: Iterable[ObjectKey]) -> AddonWorks:
         """Return the condition for an addon with these objects."""
         keys = tuple(objects)
         workloads = tuple(key for key in keys if key.kind in WORKLOADS)
-        return cls(addon.name, addon.description.question, workloads, store_login.find(addon.name, keys))
+        about, login = addon.description, store_login.find(addon.name, keys)
+        return cls(addon.name, about.question, workloads, login, labels_pods=not about.plain)
+
+    @property
+    def listing(self) -> str:
+        """The command that shows the addon's pods, or else their workloads."""
+        if self.labels_pods:
+            return f"kubectl get pods -A -o wide -l {LABEL}={arg(self.name)}"
+        return f"kubectl get daemonsets,deployments,statefulsets -A -o wide -l {LABEL}={arg(self.name)}"
 
     @property
     def sentence(self) -> str:
+        if self.question is None:
+            return f"the workloads of {self.name} to be rolled out"
         return f"{self.name} to pass its health check ({self.question.ask})"
 
     @property
     def deadline(self) -> float:
-        return float(self.question.seconds)
+        return float(self.question.seconds if self.question else HEALTH_SECONDS)
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         return self.problem(view.api)
@@ -53,6 +64,8 @@ class AddonWorks:
         for key in self.workloads:
             if (problem := _rollout_problem(api, key)) and not has_substitute(api, self.name, key):
                 return _pod_problem(api, self.name) or problem
+        if self.question is None:
+            return None
         try:
             answer = store_login.ask(api, self.question.path, self.login)
         except (ApiError, errors.Unreachable) as error:  # the API server forwards the request to the addon
@@ -63,7 +76,7 @@ class AddonWorks:
 
     def explain(self, view: View) -> str:
         return (
-            f"see `kubectl get pods -A -o wide -l {LABEL}={arg(self.name)}`, and the logs of these pods;"
+            f"see `{self.listing}`, and the logs of these pods;"
             " if they need a manual step to become Ready, run `kubeboot addon enable` with --no-wait"
         )
 

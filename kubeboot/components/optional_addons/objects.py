@@ -81,6 +81,8 @@ def load(
     addon: Addon, spec: ClusterSpec, images: Mapping[str, str], **overrides: object
 ) -> tuple[Object, ...]:
     """Return the objects, each with the addon's label. Raise ConfigInvalid if the template is invalid."""
+    if addon.description.plain:
+        return tuple(_with_label(obj, addon.name) for obj in _plain_objects(addon))
     try:
         text = render.untrusted_template(addon.template, **template_values(addon, spec, images) | overrides)
         objects = _parse(text)
@@ -97,6 +99,20 @@ def load(
             controllers.tolerating(obj, taints) if controllers.is_controller(obj) else obj for obj in objects
         )
     return tuple(_with_labels(obj, addon.name) for obj in objects)
+
+
+def _plain_objects(addon: Addon) -> tuple[Object, ...]:
+    """The title of an addon whose directory could not be read says why."""
+    try:
+        if objects := _parse(addon.template):
+            return objects
+        problem = addon.description.title
+    except ValueError as error:
+        problem = str(error)
+    hint = "docs/writing-addons.md describes the files"
+    raise errors.ConfigInvalid(
+        f"the addon {addon.name} cannot be used: {problem}", hint=hint, reason="KB_ADDON"
+    )
 
 
 @functools.lru_cache(16)

@@ -17,6 +17,7 @@ from kubeboot.kube.records.addon_records import LABEL, ObjectKey, Record
 
 CRD = ("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 CLAIM = ("v1", "PersistentVolumeClaim")
+VOLUME = "PersistentVolume"
 _CREATORS = (FIELD_MANAGER, "kube-controller-manager")
 """kubeboot, and the controllers that create pods, endpoints and claims for its objects."""
 _POLICY = "helm.sh/resource-policy"
@@ -72,20 +73,16 @@ def claims_of(api: ApiView, stateful_set: Object) -> tuple[Object, ...]:
     )
 
 
-def custom_objects(api: ApiView, definition: Object, addon: str) -> tuple[Object, ...]:
-    """Return the objects of a custom kind that are not deleted with this addon or with their owner."""
+def custom_objects(api: ApiView, definition: Object) -> tuple[Object, ...]:
+    """Return the objects of a custom kind."""
     spec = definition["spec"]
     version = next(version["name"] for version in spec["versions"] if version.get("storage"))
     try:
-        found = api.list(f"{spec['group']}/{version}", spec["names"]["kind"])
+        return tuple(api.list(f"{spec['group']}/{version}", spec["names"]["kind"]))
     except ApiError as error:
         if error.status != _NOT_FOUND:
             raise
         return ()  # the API server is about to remove this kind
-    unowned = (obj for obj in found if not obj["metadata"].get("ownerReferences"))
-    return tuple(
-        obj for obj in unowned if is_kept(obj) or (obj["metadata"].get("labels") or {}).get(LABEL) != addon
-    )
 
 
 @dataclasses.dataclass(frozen=True)
@@ -95,6 +92,10 @@ class Leftovers:
     api: ApiView
     record: Record
     volumes: bool = False
+    keep: frozenset[ObjectKey] = frozenset()
+    """The objects that are still wanted, and therefore still need their namespaces and kinds."""
+    is_update: bool = False
+    """The addon stays, so an object is deleted because it has left the addon's files."""
 
     def reason(self, live: Object) -> str | None:
         """Return why this object of the addon is kept; None if it is deleted."""
@@ -107,8 +108,12 @@ class Leftovers:
             return f"it is also part of {', '.join(users)}"
         if key.kind == CLAIM[1] and not self.volumes:
             return "it holds data; `kubectl delete pvc` or `addon disable --delete-volumes` deletes it"
+        if key.kind == VOLUME and not self.volumes and (not self.is_update or self._is_claimed(live)):
+            return "it holds data; `kubectl delete pv` deletes it"
         if key.kind == CRD[1]:
-            return _list(custom_objects(self.api, live, self.record.name), "it is still used by {}")
+            found = custom_objects(self.api, live)
+            unowned = (obj for obj in found if not obj["metadata"].get("ownerReferences"))
+            return _list((obj for obj in unowned if not self._is_deleted(obj, ())), "it is still used by {}")
         if key.kind == "Namespace" and "deletionTimestamp" not in live["metadata"]:
             return _list(self._contents(key.name), "it still contains {}")
         return None
@@ -117,6 +122,15 @@ class Leftovers:
         """Return whether a kept object belongs to this addon alone, so that it can be removed later."""
         is_shared = any(ObjectKey.of(live) in objects for objects in self._other_addons.values())
         return is_made_by_kubeboot(live) and not is_shared and self.reason(live) is not None
+
+    def _is_claimed(self, volume: Object) -> bool:
+        claim = volume["spec"].get("claimRef") or {}
+        return "name" in claim and self.api.get(*CLAIM, claim["name"], claim.get("namespace")) is not None
+
+    @functools.cached_property
+    def _wanted(self) -> frozenset[str]:
+        shared = (key for keys in self._other_addons.values() for key in keys)
+        return frozenset(key.stable_name for key in (*self.keep, *shared))
 
     @functools.cached_property
     def _other_addons(self) -> Mapping[str, tuple[ObjectKey, ...]]:
@@ -141,6 +155,8 @@ class Leftovers:
         if owners := meta.get("ownerReferences"):
             return all(owner["uid"] in uids or not self._exists(owner, meta) for owner in owners)
         if obj["kind"] == CLAIM[1] or (meta.get("labels") or {}).get(LABEL) != self.record.name:
+            return False
+        if ObjectKey.of(obj).stable_name in self._wanted:
             return False
         live = self.api.get(*ObjectKey.of(obj))  # a list has no managedFields
         return live is None or (is_made_by_kubeboot(live) and not is_kept(live))

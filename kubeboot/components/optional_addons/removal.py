@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Collection, Iterable, Iterator
+from typing import ClassVar
 
+from kubeboot import errors
 from kubeboot.components.optional_addons import ownership
 from kubeboot.components.optional_addons.handover import RIGHTS, Handover
 from kubeboot.components.optional_addons.ownership import CLAIM, CRD, Leftovers
-from kubeboot.config import built_in_kinds
+from kubeboot.config import addons, built_in_kinds
 from kubeboot.config.addons import ENABLED
 from kubeboot.config.manifests import WORKLOADS
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, Undecided, View
@@ -59,13 +61,27 @@ class DeleteObjects(ApiStep):
     volumes: bool = False
     keep: frozenset[ObjectKey] = dataclasses.field(default=frozenset(), repr=False)
     stages: tuple[int, ...] = tuple(STAGES)
+    is_plain: bool = dataclasses.field(default=False, repr=False)
+    """The addon is a directory of manifests. Some deletions need consent then, and if it has been one."""
+    consented: frozenset[str] = dataclasses.field(default=frozenset(), repr=False)
+    is_update: ClassVar[bool] = False
 
     def _check(self, view: View) -> Check:
-        objects = self.remaining(view.api)
+        objects = self._objects_to_delete(view.api)
         if not objects:
             return Ok()
-        diff = "".join(f"-{key}\n" for key in objects)
-        return Drift(f"delete {shortened(map(str, objects), _NAMES_SHOWN)}", "remove", diff)
+        keys, is_plain = tuple(map(ObjectKey.of, objects)), self._is_plain(view.api)
+        return Drift(
+            f"delete {shortened(map(str, keys), len(keys) if is_plain else _NAMES_SHOWN)}",
+            "remove",
+            "".join(f"-{key}\n" for key in keys),
+            deletes=tuple(key.stable_name for key in keys),
+            needs_consent=_needing_consent(view.api, objects) if is_plain else (),
+        )
+
+    def _is_plain(self, api: ApiView) -> bool:
+        record = None if self.is_plain else addon_records.read(api, self.addon)
+        return self.is_plain or (record is not None and addons.is_plain(record.own))
 
     def remaining(self, api: ApiView) -> tuple[ObjectKey, ...]:
         """Return the objects that have yet to be deleted."""
@@ -75,7 +91,7 @@ class DeleteObjects(ApiStep):
         record = addon_records.read(api, self.addon)
         if record is None:
             return ()
-        leftovers = Leftovers(api, record, self.volumes)
+        leftovers = Leftovers(api, record, self.volumes, self.keep, self.is_update)
         numbered = ((stage(key), key) for key in _keys(api, record) if key not in self.keep)
         chosen = sorted((number, str(key), key) for number, key in numbered if number in self.stages)
         found = (api.get(*key) for _, _, key in chosen)
@@ -89,7 +105,12 @@ class DeleteObjects(ApiStep):
         return any(each is not None and each["metadata"].get("uid") == meta.get("uid") for each in kept)
 
     def apply(self, target: Target, values: Values) -> None:
-        for live in self._objects_to_delete(target.api):
+        objects = self._objects_to_delete(target.api)
+        if self._is_plain(target.api) and (
+            names := {*_needing_consent(target.api, objects)} - self.consented
+        ):
+            raise refusal(names, "they were kept", "run `kubeboot up --yes` with your Cluster file")
+        for live in objects:
             if live["kind"] == "StatefulSet":
                 self._label_claims(target.api, live)
             target.api.delete(*ObjectKey.of(live), uid=live["metadata"].get("uid", ""))
@@ -105,9 +126,12 @@ class DeleteObsolete(DeleteObjects):
     """Deletes the objects that an addon no longer has. Old pods that still run keep their rights."""
 
     handover: Handover | None = None
+    is_update: ClassVar[bool] = True
 
     def _check(self, view: View) -> Check:
         check = super()._check(view)
+        if self.is_plain and isinstance(check, Ok | Drift):
+            return dataclasses.replace(check, warning="; ".join(self._kept(view.api)))
         if not self.handover or not isinstance(check, Ok):
             return check
         old = list(map(str, self.handover.running(view.api) or self.handover.outdated(view.api)))
@@ -119,11 +143,39 @@ class DeleteObsolete(DeleteObjects):
             return Undecided(message=harm, hint=self.handover.advice())
         return check
 
+    def _kept(self, api: ApiView) -> Iterator[str]:
+        if record := addon_records.read(api, self.addon):
+            leftovers = Leftovers(api, record, keep=self.keep, is_update=True)
+            for key in (key for key in record.objects if key not in self.keep):
+                if (live := api.get(*key)) and (reason := leftovers.reason(live)):
+                    yield f"{key} has left {self.addon}, but is kept: {reason}"
+
     def _objects_to_delete(self, api: ApiView) -> tuple[Object, ...]:
         found = super()._objects_to_delete(api)
         if found and self.handover and self.handover.is_unfinished(api):
             return tuple(live for live in found if live["kind"] not in RIGHTS)
         return found
+
+
+def _needing_consent(api: ApiView, objects: Iterable[Object]) -> tuple[str, ...]:
+    """Return the objects that may stand for data. A definition takes the objects of its kind with it."""
+    return tuple(
+        key.stable_name
+        for live in objects
+        if stage(key := ObjectKey.of(live)) == CUSTOM
+        or key.kind == ownership.VOLUME
+        or (key.kind == CRD[1] and ownership.custom_objects(api, live))
+    )
+
+
+def refusal(names: Iterable[str], outcome: str, hint: str) -> errors.KubebootError:
+    """Return the error for deletions that lack consent."""
+    return errors.KubebootError(
+        f"deleting {', '.join(sorted(names))} may delete data, and needs your consent: {outcome}",
+        hint=f"{hint}; to keep an object, put it back, or give it the annotation"
+        " `helm.sh/resource-policy: keep` in the cluster",
+        reason="KB_NOT_CONFIRMED",
+    )
 
 
 def _keys(api: ApiView, record: Record) -> tuple[ObjectKey, ...]:
@@ -260,7 +312,8 @@ class DeleteVolumes(ApiStep):
             for volume in found
         )
         text = f"delete {len(found)} volumes with their data: {', '.join(names)}"
-        return Drift(text, "remove") if found else Ok()
+        deletes = tuple(ObjectKey.of(obj).stable_name for obj in (*claims.values(), *found))
+        return Drift(text, "remove", deletes=deletes) if found else Ok()
 
     def _volumes(self, api: ApiView) -> tuple[Object, ...]:
         return volumes(api, addon_records.read(api, self.addon))
@@ -326,6 +379,7 @@ def steps(
     delete_volumes: bool = False,
     requires: Iterable[StepRef] = (),
     together_with: Collection[str] = (),
+    keep: frozenset[ObjectKey] = frozenset(),
 ) -> tuple[Step, ...]:
     """Return the steps that remove an addon, from its API services and webhooks to its record.
 
@@ -350,6 +404,7 @@ def steps(
             on=CLUSTER,
             addon=name,
             volumes=delete_volumes,
+            keep=keep,
             stages=(number,),
             after=frozenset(f"addons/{other}/delete-{number}" for other in together_with if number),
         )

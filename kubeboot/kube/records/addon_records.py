@@ -19,7 +19,7 @@ from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from kubeboot import read_only, render
-from kubeboot.config import url_credentials
+from kubeboot.config import built_in_kinds, url_credentials
 from kubeboot.config.addon_stores import RESTRICTED, STORES
 from kubeboot.config.addons import ENABLED, MANAGED, MANAGER, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
@@ -55,6 +55,12 @@ class ObjectKey(NamedTuple):
         """Return the key of an object."""
         meta = obj["metadata"]
         return cls(obj["apiVersion"], obj["kind"], meta["name"], meta.get("namespace"))
+
+    @property
+    def stable_name(self) -> str:
+        """The same name in every API version, such as `Certificate.cert-manager.io team/web`."""
+        group = built_in_kinds.group_of(self.api_version)
+        return str(self._replace(kind=f"{self.kind}.{group}") if group else self)
 
     def __str__(self) -> str:
         return f"{self.kind} {self.namespace}/{self.name}" if self.namespace else f"{self.kind} {self.name}"
@@ -211,7 +217,8 @@ def _key(line: str) -> ObjectKey:
 def record_of(addon: Addon, options: Mapping[str, Any], objects: Collection[Object]) -> Record:
     """Return what is recorded of an addon with these options and objects."""
     has_secrets = addon.own is not None and (
-        _SECRET_KIND.search(addon.template) is not None  # also one that these options leave out
+        addon.description.plain  # nothing says which of its values are secret
+        or _SECRET_KIND.search(addon.template) is not None  # also one that these options leave out
         or any(map(has_secret_content, objects))
         or any(option.secret for option in addon.description.options.values())
     )

@@ -329,7 +329,7 @@ def test_a_custom_kind_that_the_api_server_is_removing_has_no_objects(
 
     monkeypatch.setattr(api, "list", fail)
     if status == 404:
-        assert ownership.custom_objects(api, definition, "gateway") == ()
+        assert ownership.custom_objects(api, definition) == ()
     else:
         with pytest.raises(ApiError):
-            ownership.custom_objects(api, definition, "gateway")
+            ownership.custom_objects(api, definition)
