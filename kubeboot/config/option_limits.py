@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from kubeboot.config import kubernetes_yaml
+from kubeboot.config.nested import strings_in
 from kubeboot.config.spec import Model
 
 _YAML_SYNTAX = re.compile(r"[-?]|\d{4}-\d\d?-\d\d?([Tt ].*)?")
@@ -37,7 +38,7 @@ class Rejects(Model):
                 yield "must not be empty"
             if self.non_strings and not all(isinstance(item, str) for item in items):
                 yield "must contain only strings"
-        for text in _strings(value):
+        for text in strings_in(value):
             yield from self._text_problems(text)
 
     def _text_problems(self, text: str) -> Iterator[str]:
@@ -61,14 +62,6 @@ class Rejects(Model):
             and (_YAML_SYNTAX.fullmatch(text) or not kubernetes_yaml.is_string(text))
         ):
             yield "must not be a number, boolean, date or other YAML literal"
-
-
-def _strings(value: object) -> Iterator[str]:
-    if isinstance(value, str):
-        yield value
-    elif isinstance(value, list | dict):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _strings(item)
 
 
 def _any_of(texts: Iterable[str]) -> str:

@@ -34,14 +34,8 @@ class Export:
     left_out: Mapping[ObjectKey, str]
 
 
-def read(name: str, api: ApiView | None) -> Export:
-    """Return an enabled addon's objects. Raise UsageProblem if there is no cluster, or no such addon."""
-    if api is None:
-        raise errors.UsageProblem(
-            "--print-objects reads the objects from a cluster, but none was found",
-            hint="name the cluster with --config FILE, or run the command with sudo on a control plane",
-            reason="KB_ADDON",
-        )
+def read(name: str, api: ApiView) -> Export:
+    """Return an enabled addon's objects. Raise UsageProblem if there is no such addon."""
     spec = cluster.cluster_spec(api)
     name = addons.resolve_alias(name, spec)
     record = addon_records.read(api, name, whole=True)

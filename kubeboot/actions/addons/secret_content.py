@@ -17,12 +17,11 @@ from kubeboot.actions.charts import chart_secrets
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import secret_settings
 from kubeboot.config.addons import Addon
+from kubeboot.config.nested import SHORTEST_SECRET, strings_in
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.records.addon_records import ObjectKey
 
-_SHORTEST = 8
-"""A shorter text also occurs by chance."""
 _CHECKSUM = re.compile("[0-9a-f]{64}")
 _REFERENCE = re.compile(r"(?i:.*secret)=[a-z0-9]+([-./][a-z0-9]+)+")
 """A setting that names a Secret, such as `tls-secret=web/shop-tls`."""
@@ -53,10 +52,10 @@ class SecretContent:
         hidden = {name: options[name] for name in names if options[name]}
         keys = {*chart_secrets.marked(addon.template), *_dependents(addon, spec, rendered, hidden)}
         stored = [obj.get("data") or {} for obj in live.values() if obj["kind"] == "Secret"]
-        decoded = (chart_secrets.decode(text) or text for text in _strings(stored))
+        decoded = (chart_secrets.decode(text) or text for text in strings_in(stored))
         public = " ".join(map(str, live))
         texts = {
-            *_strings(hidden),
+            *strings_in(hidden),
             *(text for text in decoded if text not in public and not _is_certificate(text)),
         }
         return cls(True, frozenset(keys), frozenset(_encodings(texts)))
@@ -67,12 +66,12 @@ class SecretContent:
             return self.is_custom
         if obj["kind"] == "CustomResourceDefinition":  # Its descriptions have examples.
             return False
-        content = "\n".join(_strings(obj))
+        content = "\n".join(strings_in(obj))
         return (
             any(text in content for text in self.texts)
             or _KEY.search(content) is not None
             or any(
-                len(value) >= _SHORTEST and not _REFERENCE.fullmatch(f"{name}={value}")
+                len(value) >= SHORTEST_SECRET and not _REFERENCE.fullmatch(f"{name}={value}")
                 for name, value in secret_settings.find_passwords(obj)
             )
         )
@@ -110,13 +109,5 @@ def _is_certificate(text: str) -> bool:
 
 def _encodings(texts: Iterable[str]) -> Iterator[str]:
     for text in texts:
-        if len(text.strip()) >= _SHORTEST:
+        if len(text.strip()) >= SHORTEST_SECRET:
             yield from (text.strip(), base64.b64encode(text.encode()).decode())
-
-
-def _strings(value: object) -> Iterator[str]:
-    if isinstance(value, str):
-        yield value
-    elif isinstance(value, Mapping | list):
-        for inner in value.values() if isinstance(value, Mapping) else value:
-            yield from _strings(inner)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import gzip
 import itertools
 import os
@@ -48,9 +49,8 @@ def literals(path: str, value: str) -> Literals:
     parts, starts, ends, values = found = [set[str]() for _ in range(4)]
     name = re.compile(rf"\.{re.escape(value.rpartition('.')[2])}\b")
     with contextlib.suppress(*_UNREADABLE):
-        for action in (
-            a for text in _files(Path(path)) for a in _ACTION.findall(text.decode(errors="replace"))
-        ):
+        texts = _all_files(Path(path)).values()
+        for action in (a for text in texts for a in _ACTION.findall(text.decode(errors="replace"))):
             if name.search(action) and _COMPARISON.search(action):
                 values.update(re.findall(_STRING, action))
             for function, argument in _CALL.findall(action):
@@ -70,9 +70,8 @@ def literals(path: str, value: str) -> Literals:
 def may_generate(path: str, values: Iterable[bytes]) -> bool:
     """Return False if two renderings must be equal. Values and other files count: `tpl` evaluates them."""
     try:
-        return any(
-            b"{{" in text and _RANDOM.search(text) for text in itertools.chain(values, _files(Path(path)))
-        )
+        texts = itertools.chain(values, _all_files(Path(path)).values())
+        return any(b"{{" in text and _RANDOM.search(text) for text in texts)
     except _UNREADABLE:
         return True
 
@@ -119,19 +118,29 @@ def described_charts(path: str) -> Mapping[str, Described]:
 def readable_files(path: str) -> Mapping[str, bytes]:
     """Return the chart's files by name; none for a remote chart, which only Helm reads."""
     try:
-        return dict(_named_files(Path(path)))
+        return _all_files(Path(path))
     except _UNREADABLE:
         return {}
 
 
-def _files(chart: Path) -> Iterator[bytes]:
-    return (content for _, content in _named_files(chart))
+def _all_files(chart: Path) -> Mapping[str, bytes]:
+    return _unpacked(chart, tuple((path, stat.st_mtime_ns, stat.st_size) for path, stat in _stats(chart)))
 
 
-def _named_files(chart: Path) -> Iterator[tuple[str, bytes]]:
-    """Yield the name and content of each file, including the files of subcharts."""
+@functools.lru_cache(1)
+def _unpacked(chart: Path, files: tuple[tuple[Path, int, int], ...]) -> Mapping[str, bytes]:
+    """Unpack a chart once for all questions, unless the times or sizes of its files have changed."""
+    return dict(_named_files(chart, (path for path, _, _ in files)))
+
+
+def _stats(chart: Path) -> Iterator[tuple[Path, os.stat_result]]:
     paths = (Path(home, name) for home, _, names in os.walk(chart, followlinks=True) for name in names)
-    for path in filter(Path.is_file, paths) if chart.is_dir() else (chart,):
+    return ((path, path.stat()) for path in (filter(Path.is_file, paths) if chart.is_dir() else (chart,)))
+
+
+def _named_files(chart: Path, paths: Iterable[Path]) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and content of each file, including the files of subcharts."""
+    for path in paths:
         with path.open("rb") as file:
             is_archive = path == chart or path.suffix == ".tgz"
             yield from _archived(file, str(path), 0) if is_archive else ((str(path), file.read(_MAX_BYTES)),)

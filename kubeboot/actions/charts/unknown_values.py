@@ -10,6 +10,7 @@ from typing import Any
 from kubeboot.actions.charts import chart_sources, value_reads
 from kubeboot.actions.charts.value_reads import Path
 from kubeboot.config import derived
+from kubeboot.config.nested import strings_in
 from kubeboot.config.problems import did_you_mean
 
 _OF_HELM = ("global", "tags")
@@ -22,17 +23,10 @@ def describe(chart: str, values: Mapping[str, Any]) -> tuple[str, ...]:
     files = chart_sources.readable_files(chart).items()
     texts = (text for name, text in files if b"{{" in text and not name.endswith((".md", ".gotmpl", ".tmpl")))
     # `tpl` evaluates values too.
-    reads = value_reads.find((*(text.decode(errors="replace") for text in texts), *_templates_in(values)))
+    templates = (text for text in strings_in(values) if "{{" in text)
+    reads = value_reads.find((*(text.decode(errors="replace") for text in texts), *templates))
     keys = _Keys(charts, reads)
     return tuple(keys.unknown(min(charts, key=len), values, {}, ()))
-
-
-def _templates_in(value: object) -> Iterator[str]:
-    if isinstance(value, str) and "{{" in value:
-        yield value
-    elif isinstance(value, Mapping | list):
-        for inner in value.values() if isinstance(value, Mapping) else value:
-            yield from _templates_in(inner)
 
 
 def _paths(values: object, at: Path = ()) -> Iterator[Path]:

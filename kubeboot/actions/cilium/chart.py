@@ -24,6 +24,7 @@ from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons, cilium, cilium_values, derived
 from kubeboot.config.addons import Addon, Rendering
 from kubeboot.config.cilium_notes import Notes
+from kubeboot.config.nested import SHORTEST_SECRET, strings_in
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.kube.clients.api import Object
@@ -38,7 +39,6 @@ _NEW_DATES = (
 _TITLE = "Cilium, the pod network"
 _START_SECONDS = 600
 """An agent's image is large, and it compiles its programs when it starts."""
-_SHORTEST_SECRET = 8
 
 
 @dataclasses.dataclass(frozen=True)
@@ -118,7 +118,7 @@ def _keeper(request: Request) -> certificates.Keeper:
 
     has_authority = all(derived.value_at(request.values, f"tls.ca.{name}") for name in ("cert", "key"))
     return certificates.Keeper(
-        earlier, set(map(str.strip, _strings(request.values))), has_authority, request.now
+        earlier, set(map(str.strip, strings_in(request.values))), has_authority, request.now
     )
 
 
@@ -158,14 +158,6 @@ class _Release(Release):
 def _reach_secrets(values: Mapping[str, Any], found: Iterable[Object]) -> bool:
     """Return whether one of the user's values is in a Secret, so that the values must not be displayed."""
     secrets = [obj for obj in found if obj["kind"] == "Secret"]
-    texts = [text for obj in secrets for text in _strings([obj.get("data"), obj.get("stringData")])]
+    texts = [text for obj in secrets for text in strings_in([obj.get("data"), obj.get("stringData")])]
     content = "\n".join((*texts, *filter(None, map(chart_secrets.decode, texts))))
-    return any(len(text) >= _SHORTEST_SECRET and text.strip() in content for text in _strings(values))
-
-
-def _strings(value: object) -> Iterator[str]:
-    if isinstance(value, str):
-        yield value
-    elif isinstance(value, Mapping | list):
-        for inner in value.values() if isinstance(value, Mapping) else value:
-            yield from _strings(inner)
+    return any(len(text) >= SHORTEST_SECRET and text.strip() in content for text in strings_in(values))

@@ -9,14 +9,8 @@ from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.records import addon_records
 
 
-def read(name: str, api: ApiView | None) -> Rendering:
+def read(name: str, api: ApiView) -> Rendering:
     """Return the addon's last rendering, with the current number of the operator's replicas."""
-    if api is None:
-        raise errors.UsageProblem(
-            "--print-values reads the values from a cluster, but none was found",
-            hint="name the cluster with --config FILE, or run the command with sudo on a control plane",
-            reason="KB_ADDON",
-        )
     record = addon_records.read(api, name)
     rendering = addons.parse(name, record.own).description.rendering if record and record.own else None
     if rendering is None:

@@ -114,7 +114,7 @@ def _print_objects(ctx: click.Context, name: str) -> int:
     from kubeboot.config import kubernetes_yaml
 
     runtime = current_runtime(ctx)
-    export = _read_catalogue(ctx, lambda spec, api: for_git.read(name, api), needs_state=True)
+    export = _read_cluster(ctx, "objects", lambda api: for_git.read(name, api))
     for key, reason in export.left_out.items():
         runtime.say(f"{key} is left out, because {reason}")
     if runtime.settings.json:
@@ -130,13 +130,26 @@ def _print_values(ctx: click.Context, name: str) -> int:
     from kubeboot import render
     from kubeboot.actions.cilium import helm_values
 
-    rendering = _read_catalogue(ctx, lambda spec, api: helm_values.read(name, api), needs_state=True)
+    rendering = _read_cluster(ctx, "values", lambda api: helm_values.read(name, api))
     data = {"name": name, "version": rendering.version, "values": rendering.values}
     head = f"# For version {rendering.version} of the chart."
     text = printable.lines(head, *render.dump(rendering.values).splitlines())
     current_runtime(ctx).console.prepare_for_secret()
     command_output.print_output(current_runtime(ctx), "AddonValues", data, lambda: text)
     return 0
+
+
+def _read_cluster(ctx: click.Context, what: str, read: Callable[[ApiView], T]) -> T:
+    def from_cluster(spec: ClusterSpec, api: ApiView | None) -> T:
+        if api is None:
+            raise errors.UsageProblem(
+                f"--print-{what} reads the {what} from a cluster, but none was found",
+                hint="name the cluster with --config FILE, or run the command with sudo on a control plane",
+                reason="KB_ADDON",
+            )
+        return read(api)
+
+    return _read_catalogue(ctx, from_cluster, needs_state=True)
 
 
 def _read_catalogue(
