@@ -18,7 +18,7 @@ def _object(version: str, kind: str, name: str, **fields: Any) -> dict[str, Any]
 
 _SCHEMA = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
 OBJECTS = {
-    "database": _object("example.org/v1", "Database", "team/shop", spec={"size": 1}),
+    "ledger": _object("example.org/v1", "Ledger", "team/shop", spec={"size": 1}),
     "secret": _object("v1", "Secret", "team/login", stringData={"password": PASSWORD}),
     "map": _object("v1", "ConfigMap", "team/alerts", data={"text": "{{ $labels.job }} {% x"}),
     "volume": _object(
@@ -30,11 +30,11 @@ OBJECTS = {
     "kind": _object(
         "apiextensions.k8s.io/v1",
         "CustomResourceDefinition",
-        "databases.example.org",
+        "ledgers.example.org",
         spec={
             "group": "example.org",
             "scope": "Namespaced",
-            "names": {"kind": "Database", "plural": "databases"},
+            "names": {"kind": "Ledger", "plural": "ledgers"},
             "versions": [{"name": "v1", "served": True, "storage": True, "schema": _SCHEMA}],
         },
     ),

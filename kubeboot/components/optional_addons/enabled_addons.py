@@ -94,7 +94,10 @@ def steps(
         guard += field_managers.take_back(spec, name, f"{GROUP}/{name}", requires)
         before = (*requires, *(step.id for step in guard))
         others = set(disabled) - {name}
-        found += (*guard, *removal.steps(name, requires=before, together_with=others, keep=_keys(objects)))
+        found += guard
+        found += removal.steps(
+            name, requires=before, together_with=others, keep=_keys(objects), heirs=objects
+        )
     return tuple(found)
 
 

@@ -380,10 +380,12 @@ def steps(
     requires: Iterable[StepRef] = (),
     together_with: Collection[str] = (),
     keep: frozenset[ObjectKey] = frozenset(),
+    heirs: Iterable[str] = (),
 ) -> tuple[Step, ...]:
     """Return the steps that remove an addon, from its API services and webhooks to its record.
 
     Addons that are removed together advance stage by stage: one may run the operator for another's objects.
+    `heirs` are the addons that the run applies, and `keep` has their objects.
     """
     group = f"addons/{name}"
     found: list[Step] = []
@@ -414,6 +416,7 @@ def steps(
             id=f"{group}/forget",
             title=f"Delete the record of {name}",
             on=CLUSTER,
+            after=frozenset(f"addons/{heir}/recorded" for heir in heirs),
             addon=name,
             volumes=delete_volumes,
         )

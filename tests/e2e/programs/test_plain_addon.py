@@ -47,9 +47,9 @@ def test_objects_come_and_go(tmp_path: Path) -> None:
         assert "deletionTimestamp" not in (api.get(*keys["namespace"]) or {})["metadata"]
         enable()
         with pytest.raises(errors.KubebootError, match="team/shop, PersistentVolume disk"):
-            enable("database kind volume")
+            enable("ledger kind volume")
         assert not missing()
         # No controller runs that would remove the finalizer.
         api.patch_merge("v1", "PersistentVolume", "disk", {"metadata": {"finalizers": None}})
-        enable("database kind volume", yes=True)
-        assert missing() == {"database", "kind", "volume"}
+        enable("ledger kind volume", yes=True)
+        assert missing() == {"ledger", "kind", "volume"}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import json
 from typing import Any
 
 from tests.fakes.charts import a_definition
@@ -109,6 +110,18 @@ def change_addon(op: Operator, cluster: Cluster) -> None:
         op.anywhere(line, cluster, wants={facts.LOCAL_PATH: False})
     elif not cluster.unfinished:
         hand_over_addon(op, cluster)
+
+
+@rule("up")
+def change_manifests(op: Operator, cluster: Cluster) -> None:
+    """The cluster has exactly the objects that a directory of manifests had last."""
+    for names in ("ab", op.pick(("a", "bc"))):
+        items = [{"metadata": {"name": f"site-{name}", "namespace": "default"}} for name in names]
+        text = json.dumps({"apiVersion": "v1", "kind": "ConfigMapList", "items": items})
+        files = {"description": {"title": "a directory", "plain": True}, "objects": text}
+        wants = {facts.exists("configmaps", f"default/site-{name}"): name in names for name in "abc"}
+        settings = {"addons": {"site": {}}, "addonTemplates": {"inline": {"site": files}}}
+        op.up(cluster, settings=settings, wants=wants)
 
 
 def hand_over_addon(op: Operator, cluster: Cluster) -> None:
