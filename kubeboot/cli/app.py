@@ -109,6 +109,7 @@ def cli() -> None:
 
 def main(arguments: Sequence[str], runtime: Runtime) -> int:
     """Run a command line, and return its exit code."""
+    runtime.report_error = lambda error: _report_error(error, runtime)
     try:
         exit_code = _invoke(arguments, runtime)
         _require_output(runtime)
@@ -190,7 +191,7 @@ _INTERRUPTED_HINT = "run the same command again; finished steps are kept"
 
 
 def _report_error(error: errors.KubebootError, runtime: Runtime) -> int:
-    """Print an error on stderr, and with `-o json` also on stdout. Return its exit code."""
+    """Print an error on stderr, and as JSON or Markdown also on stdout. Return its exit code."""
     log = str(runtime.log.path) if runtime.log is not None and runtime.log.path else None
     clean = runtime.redactor.redact
     error.hint = error.hint and runtime.advice.adapt(error.hint)
@@ -202,6 +203,10 @@ def _report_error(error: errors.KubebootError, runtime: Runtime) -> int:
         from kubeboot.cli.output import json_lines
 
         runtime.console.print_data(json_lines.to_json_line("Error", _error_data(error, log, clean)))
+    elif runtime.settings.output == "markdown":
+        from kubeboot.cli.output import markdown
+
+        runtime.console.print_data(markdown.of_error(_error_data(error, log, clean)))
     return error.exit_code
 
 

@@ -18,6 +18,8 @@ from kubeboot.cli.effects import BRIEF, EFFECTS, PREVIEWS, THOROUGH, Effect
 from kubeboot.cli.runtime import current_runtime
 
 _CONTEXT = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
+DRY_RUN = "kubeboot.dry_run"
+"""The key in `ctx.meta` of --dry-run, for a command that does not define that option."""
 
 
 def _store_setting(ctx: click.Context, param: click.Parameter, value: object) -> None:
@@ -95,6 +97,7 @@ def _dry_run_option(params: Sequence[click.Parameter]) -> list[click.Parameter]:
 def _require_no_effect(ctx: click.Context, param: click.Parameter, dry_run: bool) -> None:
     """Refuse the dry run of a command without a preview, unless it is declared to change nothing."""
     name = _full_name(ctx)
+    ctx.meta[DRY_RUN] = dry_run
     if dry_run and not ctx.resilient_parsing and EFFECTS.get(name) is not Effect.NOTHING:
         raise errors.UsageProblem(
             f"`{ctx.command_path}` cannot preview its changes, so it was not run",

@@ -52,14 +52,23 @@ fleet_options = cli_options.combine(
 """The options of `up`, `plan` and `down` that select the machines and the configuration."""
 
 
-def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str) -> int:
+def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: object) -> int:
     """Print which machines did not finish, and return the exit code. `fields` are added to the JSON."""
-    from kubeboot.cli.output import json_lines, results, summaries
+    from kubeboot.cli.output import json_lines, results, summaries, text
 
     explained = _explain(runtime, result)
+    hosts = [
+        json_lines.host_data(host)
+        | {"message": runtime.redactor.redact(host.message)}
+        | {"hint": host.hint and runtime.redactor.redact(runtime.advice.adapt(host.hint))}
+        for host in result.hosts
+    ]
+    data = {"seconds": round(result.seconds, 3), "hosts": hosts, **fields, **explained}
+    if runtime.settings.output == "markdown":
+        from kubeboot.cli.output import markdown
+
+        runtime.console.print_data(markdown.of_result(kind, data))
     if runtime.settings.json:
-        hosts = list(map(json_lines.host_data, result.hosts))
-        data = {"seconds": round(result.seconds, 3), "hosts": hosts, **fields, **explained}
         data |= results.endpoint_data(result.endpoint_problem)
         if result.next_commands:
             data["next"] = [dataclasses.asdict(each) for each in result.next_commands]
@@ -73,7 +82,7 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str
         runtime.say(printable.lines(f"left on {names} for other software:", *filter(None, [lines])))
     if result.failed:
         unfinished = sorted(result.failed, key=lambda host: is_large and host.state == "skipped")
-        names = ", ".join(host.host for host in unfinished)
+        names = ", ".join(text.host_label(host.host) for host in unfinished)
         runtime.say(f"not finished: {names}; fix the cause, then run the same command again")
     elif result.endpoint_problem:
         runtime.say(f"the machines are set up, but {results.DEAD_ENDPOINT}")

@@ -124,7 +124,8 @@ def _with_limits(options: FleetOptions, params: Mapping[str, Any]) -> FleetOptio
 
 def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) -> FleetOptions:
     """Combine the machines, their configuration and the flags of a run."""
-    params = ctx.params
+    params, runtime = ctx.params, current_runtime(ctx)
+    yes = params.get("yes", False)
     only_reads = params.get("dry_run", True) or loaded.run.dry_run  # Every changing command has --dry-run.
     options = FleetOptions(
         spec=loaded.spec,
@@ -132,9 +133,14 @@ def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) 
         inventory=inventory,
         limit=params.get("limit", ()),
         requests_dry_run=loaded.run.dry_run,
-        confirm_reset=_removal_prompt(current_runtime(ctx), yes=params.get("yes", False)),
-        confirm_ipv6=_ipv6_prompt(current_runtime(ctx), yes=params.get("yes", False)),
-        confirm_start=_start_prompt(current_runtime(ctx), params.get("start_without") or ""),
+        removable=frozenset(params.get("remove", ())),
+        confirm_reset=functools.cache(functools.partial(_confirm_removal, runtime, yes)),
+        confirm_ipv6=lambda cluster: _agrees(runtime, f"add IPv6 to {cluster} permanently?", yes=yes),
+        confirm_upgrade=lambda cluster, source, target: _agrees(
+            runtime, f"upgrade {cluster} from {source} to {target}, and restart its components?", yes=yes
+        ),
+        confirm_deletion=prompt.deletion_prompt(runtime, yes=yes),
+        confirm_start=_start_prompt(runtime, params.get("start_without") or ""),
         keys_from=tuple(filter(None, map(str.strip, (params.get("keys_from") or "").split(",")))),
         skip=config_flags.skipped_phases((*params.get("skip_phases", ()), *loaded.run.skip_phases)),
         install_packages=params.get("install_packages", False),
@@ -178,17 +184,17 @@ def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConf
         runtime.say(f"note: kubespray's defaults and the variables of disabled features are ignored{names}")
 
 
-def _removal_prompt(runtime: Runtime, *, yes: bool) -> Callable[[tuple[str, ...], str], bool]:
-    """Return a prompt that confirms the removal of machines. Without a terminal the answer is no."""
+def _agrees(runtime: Runtime, question: str, *, yes: bool) -> bool:
+    """Return the answer to a question. Without --yes and without a terminal, it is no."""
+    return yes or (prompt.is_interactive(runtime) and prompt.agrees(runtime, question))
 
-    def ask(names: tuple[str, ...], cluster: str) -> bool:
-        if yes:
-            return True
-        pronoun = "it" if len(names) == 1 else "them"
-        question = f"drain and reset {', '.join(names)}, and remove {pronoun} from {cluster}?"
-        return prompt.is_interactive(runtime) and prompt.agrees(runtime, question)
 
-    return ask
+def _confirm_removal(
+    runtime: Runtime, yes: bool, names: tuple[str, ...], cluster: str, is_many: bool
+) -> bool:
+    pronoun = "it" if len(names) == 1 else "them"
+    question = f"drain and reset {', '.join(names)}, and remove {pronoun} from {cluster}?"
+    return not (yes and is_many) and _agrees(runtime, question, yes=yes)
 
 
 def _start_prompt(runtime: Runtime, accepted: str) -> Callable[[tuple[str, ...], str], bool]:
@@ -198,14 +204,6 @@ def _start_prompt(runtime: Runtime, accepted: str) -> Callable[[tuple[str, ...],
         if {*names} <= {name.strip() for name in accepted.split(",")}:
             return True
         question = printable.lines(risk, f"start etcd without {', '.join(names)}?")
-        return prompt.is_interactive(runtime) and prompt.agrees(runtime, question)
+        return _agrees(runtime, question, yes=False)
 
     return ask
-
-
-def _ipv6_prompt(runtime: Runtime, *, yes: bool) -> Callable[[str], bool]:
-    """Return a prompt that confirms adding IPv6 to a cluster. Without a terminal the answer is no."""
-    return lambda cluster: (
-        yes
-        or (prompt.is_interactive(runtime) and prompt.agrees(runtime, f"add IPv6 to {cluster} permanently?"))
-    )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import signal
 import sys
 
 from kubeboot.cli import hide_arguments
@@ -19,6 +20,7 @@ def run() -> None:
     from kubeboot.cli import app, runtime
 
     system.raise_open_file_limit()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # A cancelled job ends with a result too.
     code = app.main(sys.argv[1:], runtime.Runtime())
     gc.freeze()  # a last collection at exit would take up to 0.2 s
     sys.exit(code)

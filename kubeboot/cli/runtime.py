@@ -18,12 +18,13 @@ from kubeboot.cli.console import ColorChoice, Console, Terminal
 if TYPE_CHECKING:
     from kubeboot.config.spec import ClusterSpec
     from kubeboot.engine.events import Decision
+    from kubeboot.errors import KubebootError
     from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.inventory.model import Inventory
     from kubeboot.kube.clients.client import Client
     from kubeboot.log import Log, Redactor
 
-Output = Literal["text", "json", "short"]
+Output = Literal["text", "json", "markdown", "short"]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -66,6 +67,8 @@ class Runtime:
         self.examined: Callable[[], Examined] | None = None
         self.decisions: list[Decision] = []
         self.is_dry_run = False
+        self.report_error: Callable[[KubebootError], object] = lambda error: None
+        """Prints the result of a command that must exit at once."""
         self.log: Log | None = None
         self.pause_output: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext
         self._redactor: Redactor | None = None

@@ -8,13 +8,13 @@ PREFIX = "KUBEBOOT"
 _ONLY_TYPED = frozenset((
     "--help", "--version",
     # A forgotten variable must not waive a guard.
-    "--force", "--force-unmount", "--keys-from", "--new-cluster", "--start-without",
+    "--force", "--force-unmount", "--keys-from", "--new-cluster", "--plan", "--remove", "--start-without",
     # It belongs with `up --control-plane`.
     "--worker",
     # The same flag means something else in other commands, which have the variable.
     "access issue --role", "addon import --namespace", "addon import --set", "bundle create --from",
     "bundle create --to", "cloud-init --bundle", "cloud-init --bundle-key", "kubeconfig --context",
-    "plan --control-plane", "up --control-plane",
+    "plan --control-plane", "plan --out", "up --control-plane",
 ))  # fmt: skip
 
 

@@ -78,6 +78,10 @@ class DownloadProgress(Notice):
     """How much has been downloaded so far. A later one replaces it, so the output may leave it out."""
 
 
+class PredictedRefusal(Notice):
+    """An error at which a real run would stop. A dry run shows it, and continues."""
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class UndoneProtection(Notice):
     """A protection that a restore undoes, or may undo. The `commands` need `settings` in the Cluster file."""
@@ -101,7 +105,9 @@ CHECKING_STAGES = CONNECTING, CHECKING, INSTALLING_PACKAGES, PREFLIGHT = (
 )  # fmt: skip
 """The stages of a machine whose checks may still add warnings."""
 STOPPING = Notice("warning", "stopping after the current steps; press Ctrl-C again to stop at once")
-"""The response to the first Ctrl-C."""
+"""The response to the first Ctrl-C or SIGTERM."""
+STOPPED = Notice("warning", "stopping at once")
+"""The response to the second one, after which the process exits."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -114,6 +120,8 @@ class RunFinished:
     interrupted: bool = False
     cluster: bool = False
     """Whether `changed` counts the cluster's own objects as one entry, in addition to the machines."""
+    refused: int = 0
+    """In a dry run, how many of the `failed` were examined, but would be refused."""
 
 
 HostState = Literal["ok", "changed", "failed", "unreachable", "skipped", "drift"]

@@ -37,6 +37,7 @@ class Impact(enum.StrEnum):
     RESTART = "restart"
     DRAIN = "drain"
     API_GAP = "api-gap"
+    DELETE = "delete"
 
 
 class Part(enum.StrEnum):
@@ -332,7 +333,10 @@ def effective_impact(step: Step, drift: Drift | None) -> str:
     """Return how running a step disrupts its machine. A change that no process notices has no impact."""
     if drift is None:
         return step.impact.value
-    return (Impact.NONE if drift.no_impact else drift.impact or step.impact).value
+    impact = drift.impact or step.impact
+    if impact is Impact.NONE and (drift.change == "remove" or drift.deletes):
+        return Impact.DELETE.value
+    return (Impact.NONE if drift.no_impact else impact).value
 
 
 def disrupts(result: Check) -> TypeGuard[Drift]:

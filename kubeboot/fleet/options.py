@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from kubeboot.config.problems import Problem
     from kubeboot.config.spec import ClusterSpec
     from kubeboot.engine.events import HostFinished
+    from kubeboot.fleet.up.reviewed_plan import ReviewedPlan
     from kubeboot.host.api import HostTarget
     from kubeboot.inventory.model import Inventory
 
@@ -27,8 +28,14 @@ class FleetOptions:
     inventory: Inventory
     limit: tuple[str, ...] = ()
     """Machines, groups or roles; all by default."""
-    confirm_reset: Callable[[tuple[str, ...], str], bool] = lambda names, cluster: False
-    """Asks whether to reset these machines of the named cluster, which left the inventory or their role."""
+    reviewed: ReviewedPlan | None = None
+    """The plan beyond which `up` must not go."""
+    removable: frozenset[str] = frozenset()
+    """The machines that the user has named for removal or demotion."""
+    confirm_reset: Callable[[tuple[str, ...], str, bool], bool] = lambda names, cluster, is_many: False
+    """Asks whether to reset these machines of the named cluster, which may be more than --yes covers."""
+    confirm_upgrade: Callable[[str, str, str], bool] = lambda cluster, source, target: False
+    """Asks whether to upgrade the named cluster from one version to another."""
     confirm_ipv6: Callable[[str], bool] = lambda cluster: False
     """Asks whether to add IPv6 to the named IPv4 cluster, which cannot be undone."""
     confirm_start: Callable[[tuple[str, ...], str], bool] = lambda names, risk: False
@@ -60,6 +67,11 @@ class FleetOptions:
     workloads: WorkloadOptions = dataclasses.field(default_factory=WorkloadOptions)
     force_unmount: bool = False
     """Whether a reset gives up the unsent writes of a volume that cannot be unmounted."""
+
+    @property
+    def selected(self) -> tuple[str, ...]:
+        """The names of the machines that `limit` selects."""
+        return tuple(machine.name for machine in self.inventory.select(self.limit))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -116,6 +128,8 @@ class FleetResult:
     """What a successful run without an inventory has left to do, in order."""
     administrators: str = ""
     """The group of admin.conf after `up`, unless it is still the first one."""
+    refused: frozenset[str] = frozenset()
+    """In a dry run, the `failed` machines that were examined, but that a real run would refuse."""
 
     @property
     def failed(self) -> tuple[HostFinished, ...]:

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from kubeboot import render, unknown
 from kubeboot.config import secret_settings
-from kubeboot.engine.step import CLUSTER, Check, Drift, Later, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object, describe_object
 from kubeboot.kube.objects import configmaps
@@ -24,6 +24,7 @@ T = TypeVar("T")
 MAX_READS = 5
 """How often an object is read if others keep changing it between the read and the next request."""
 _MISSING = object()
+_ROLLED_OUT = ("DaemonSet", "Deployment", "StatefulSet")
 _SERVER_METADATA = ("managedFields", "resourceVersion", "generation", "creationTimestamp", "uid")
 
 
@@ -64,10 +65,15 @@ class EnsureObject(Step):
                 return Ok()
             if not reads_left or not has_changed:
                 break
-        fields = ", ".join(changed_fields(old, new))
-        summary = f"change {describe_object(obj)}: {fields}"
-        diff = self._diff(old, new)
-        return Drift(summary, "change", diff, objects=(live or {}, obj), alternative=self.alternative)
+        fields = changed_fields(old, new)
+        return Drift(
+            f"change {describe_object(obj)}: {', '.join(fields)}",
+            "change",
+            self._diff(old, new),
+            objects=(live or {}, obj),
+            alternative=self.alternative,
+            impact=Impact.RESTART if obj["kind"] in _ROLLED_OUT and "spec.template" in fields else None,
+        )
 
     def _diff(self, old: Object, new: Object) -> str | None:
         if self.secret or new.get("kind") == "Secret":

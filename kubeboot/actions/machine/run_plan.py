@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
 
-from kubeboot import waiting
+from kubeboot import errors, waiting
 from kubeboot.engine import dry_run as engine_dry_run
 from kubeboot.engine import failpoints, journal
-from kubeboot.engine.events import STOPPING, Emit, Event, RunFinished, RunStarted, StepStarted
+from kubeboot.engine.events import STOPPED, STOPPING, Emit, Event, RunFinished, RunStarted, StepStarted
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import CLUSTER, Target, View
@@ -132,18 +132,25 @@ def publish_progress(host: HostTarget, emit: Emit) -> Emit:
 
 @contextmanager
 def interruptible(emit: Emit) -> Iterator[threading.Event]:
-    """The first Ctrl-C sets the event, which stops a run after its current steps; the second exits."""
-    stop = threading.Event()
+    """The first Ctrl-C or SIGTERM sets the event, which stops a run after its current steps.
+
+    A second signal exits, unless both are SIGTERM: `timeout` sends one to the process and one to its group.
+    """
+    stop, received = threading.Event(), list[int]()
 
     def interrupt(number: int, frame: object) -> None:
-        if stop.is_set():
-            os._exit(130)
-        stop.set()
-        emit(STOPPING)
+        received.append(number)
+        if len(received) == 1:
+            stop.set()
+            emit(STOPPING)
+        elif signal.SIGINT in received:
+            emit(STOPPED)
+            os._exit(errors.Interrupted.exit_code)
 
-    previous = signal.signal(signal.SIGINT, interrupt)
+    previous = {number: signal.signal(number, interrupt) for number in (signal.SIGINT, signal.SIGTERM)}
     try:
         with waiting.interrupted_by(stop):
             yield stop
     finally:
-        signal.signal(signal.SIGINT, previous)
+        for number, handler in previous.items():
+            signal.signal(number, handler)

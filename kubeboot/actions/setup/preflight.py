@@ -16,7 +16,7 @@ from kubeboot.components.cluster import cluster_description, foreign_cluster
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.events import Emit, Notice, PredictedRefusal
 from kubeboot.engine.step import Step
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -201,7 +201,8 @@ def raise_for_findings(
     for finding in all_findings:
         if dry or emit_errors or finding.level == "warning":
             level = "warning" if dry else finding.level
-            emit(Notice(level, f"{finding.name}: {finding.message}; {finding.hint}", finding.host))
+            kind = PredictedRefusal if level != finding.level else Notice
+            emit(kind(level, f"{finding.name}: {finding.message}; {finding.hint}", finding.host))
     if not dry:
         checks.raise_for_errors(all_findings, installed=installed)
 

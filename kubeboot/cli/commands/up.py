@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -9,14 +10,16 @@ import click
 from kubeboot import errors
 from kubeboot.cli import fleet_options, options, prompt
 from kubeboot.cli.address_options import AddressCommand, address_options
-from kubeboot.cli.command import Command
+from kubeboot.cli.command import DRY_RUN, Command
 from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
     from kubeboot.cli.fleet_selection import Fleet
+    from kubeboot.fleet.up.summary import PlanResult
 
+_OUTPUTS = ("text", "json", "markdown")
 _new_cluster_option = click.option(
     "--new-cluster", is_flag=True, help="create an empty cluster if the one in clusterID is lost"
 )
@@ -44,18 +47,26 @@ _shared_options = options.combine(
 @click.command(
     cls=AddressCommand,
     help="create or update a whole cluster over SSH",
+    outputs=_OUTPUTS,
     examples=(
         "kubeboot up --control-plane ops@10.0.0.11 --worker ops@10.0.0.12 --worker ops@10.0.0.13",
         "kubeboot up --config cluster.yaml             # apply the file that the first run has saved",
         "kubeboot up --config cluster.yaml --dry-run   # show what would be done",
+        "kubeboot up --config cluster.yaml --plan reviewed.plan",
         "kubeboot up --config cluster.yaml --limit node-4 --bundle site.bundle",
         "kubeboot up -i hosts.ini                      # the machines of an Ansible inventory",
     ),
 )
 @_shared_options
 @click.option(
-    "-y", "--yes", is_flag=True, help="do not ask before removing machines or permanently adding IPv6"
+    "-y",
+    "--yes",
+    is_flag=True,
+    help="do not ask before upgrading, adding IPv6, deleting an addon's objects, or removing one control "
+    "plane or etcd machine and up to half of the workers",
 )
+@options.list_option("--remove", metavar="NAMES", help="remove or demote these machines without asking")
+@click.option("--plan", metavar="FILE", help="do only what this file of `plan --out` says, without asking")
 @click.option(
     "--start-without",
     metavar="NAMES",
@@ -70,9 +81,10 @@ _shared_options = options.combine(
 @fails_last
 def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create or update the cluster. The exit code is 1 if any machine did not finish."""
-    fleet = _select(ctx)
+    fleet = _select(ctx) if params["plan"] is None else _select_reviewed(ctx, params["plan"])
     if params["dry_run"] or fleet.options.requests_dry_run:
-        return _print_plan(ctx, fleet, if_changes=0)
+        preview = _preview(ctx, fleet)
+        return int(any(host.host not in preview.refused for host in preview.failed))
     from kubeboot.fleet.up import apply as fleet_up
 
     with command_output.open_output(ctx) as emit:
@@ -91,20 +103,24 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @click.command(
     cls=AddressCommand,
     help="show what `up` would do on each machine, without changing anything",
+    outputs=_OUTPUTS,
     examples=(
         "kubeboot plan --config cluster.yaml      # exit code 0: no changes, 10: changes pending",
         "kubeboot plan --config cluster.yaml -v   # also show diffs and unchanged steps",
+        "kubeboot plan --config cluster.yaml --out reviewed.plan -o markdown",
         "kubeboot plan --from ops@10.0.0.11       # use the machines and settings stored in the cluster",
         "kubeboot plan --control-plane ops@10.0.0.11 --worker ops@10.0.0.12",
     ),
 )
 @_shared_options
+@click.option("--out", metavar="FILE", help="save the plan for `up --plan`, unless it fails")
 @options.timeout_scale_option
 @click.pass_context
 @fails_last
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Print the plan. The exit code is 10 for changes, and 1 if a machine could not be examined."""
-    return _print_plan(ctx, _select(ctx), if_changes=errors.EXIT_WOULD_CHANGE)
+    """Print the plan. The exit code is 10 for changes, and 1 if `up` would refuse or cannot be previewed."""
+    result = _preview(ctx, _select(ctx), None if ctx.meta[DRY_RUN] else params["out"])
+    return 1 if result.failed else 0 if result.clean else errors.EXIT_WOULD_CHANGE
 
 
 def _select(ctx: click.Context) -> Fleet:
@@ -117,13 +133,29 @@ def _select(ctx: click.Context) -> Fleet:
     return fleet_selection.select(ctx)
 
 
-def _print_plan(ctx: click.Context, fleet: Fleet, *, if_changes: int) -> int:
-    from kubeboot.fleet.up import plan as fleet_plan
+def _select_reviewed(ctx: click.Context, path: str) -> Fleet:
+    from kubeboot.fleet.up import reviewed_plan
 
-    with command_output.open_output(ctx, dry_run=True) as emit:
-        result = fleet_plan.plan(fleet.options, emit, fleet.prompter)
-    exit_code = fleet_options.print_result(current_runtime(ctx), "PlanResult", result)
-    return exit_code or (0 if result.clean else if_changes)
+    reviewed, fleet = reviewed_plan.read(path), _select(ctx)
+    return dataclasses.replace(fleet, options=reviewed.consenting(fleet.options))
+
+
+def _preview(ctx: click.Context, fleet: Fleet, out: str | None = None) -> PlanResult:
+    """Print the plan, and save it in the file `out` unless it fails."""
+    from kubeboot.cli.output import plan_summary
+    from kubeboot.fleet.up import plan as fleet_plan
+    from kubeboot.fleet.up import reviewed_plan
+
+    runtime = current_runtime(ctx)
+    with command_output.open_output(ctx, dry_run=True) as feed:
+        summary = plan_summary.Summary(runtime, feed)
+        result = fleet_plan.plan(fleet.options, summary.emit, fleet.prompter)
+    if result.upgrade and runtime.settings.output == "text":
+        runtime.console.print_data(summary.describe_upgrade(result.upgrade))
+    if out is not None and not result.failed:
+        reviewed_plan.write(reviewed_plan.create(result), out)
+    fleet_options.print_result(runtime, "PlanResult", result, **summary.to_data(result))
+    return result
 
 
 @click.command(

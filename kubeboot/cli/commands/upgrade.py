@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import dataclasses
-import itertools
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -20,7 +18,6 @@ from kubeboot.quoting import arg
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.fleet.options import UpgradeOptions
-    from kubeboot.fleet.runs.staged_run import Stage
     from kubeboot.fleet.upgrade.preview import UpgradePlan
 
 
@@ -224,84 +221,21 @@ def _build_options(ctx: click.Context, params: dict[str, Any]) -> tuple[UpgradeO
 
 
 def _print_plan(ctx: click.Context, found: UpgradePlan) -> None:
-    kind, data = "UpgradePlan", _plan_data(found)
+    from kubeboot.cli.output import upgrade_plan
+
+    kind, data = "UpgradePlan", upgrade_plan.to_data(found)
     if found.is_rollback:
         kind, data = "RollbackPlan", {key: data[key] for key in data if key not in ("notes", "steps")}
-    command_output.print_output(current_runtime(ctx), kind, data, lambda: _plan_text(found))
+    text = printable.blocks(upgrade_plan.describe(found), _conclusion(found))
+    command_output.print_output(current_runtime(ctx), kind, data, lambda: text)
 
 
-def _plan_data(found: UpgradePlan) -> dict[str, Any]:
-    from kubeboot.cli.output import results
-
-    return {
-        "from": found.source,
-        "to": found.target,
-        "changes": found.has_changes,
-        "notes": found.notes[found.target],
-        "steps": [
-            {
-                "to": version,
-                "notes": notes,
-                "replacesKubelets": version not in found.skipped_by_kubelets,
-                "rollsBackTo": found.rollbacks[version],
-                "stages": _stages_data(found.later_stages.get(version, found.stages)),
-            }
-            for version, notes in found.notes.items()
-        ],
-        "versions": [dataclasses.asdict(change) for change in found.versions],
-        "stages": _stages_data(found.stages),
-        "drained": found.drained,
-        "findings": [results.finding_data(finding) for finding in found.findings],
-    }
-
-
-def _stages_data(stages: Iterable[Stage]) -> list[dict[str, Any]]:
-    return [{"title": stage.title, "machines": stage.machines} for stage in stages]
-
-
-def _describe_stages(found: UpgradePlan) -> Iterator[str]:
-    """Yield a block for each list of stages. Consecutive minor versions with the same stages share one."""
-
-    def numbered(version: str) -> tuple[str, ...]:
-        stages = found.later_stages.get(version, found.stages)
-        return tuple(f"  {n}. {s.title}: {', '.join(s.machines)}" for n, s in enumerate(stages, 1))
-
-    for lines, versions in itertools.groupby((*found.between, found.target), numbered):
-        title = f"stages, for {' and then for '.join(versions)}:" if found.between else "stages:"
-        yield printable.lines(title, *lines)
-    if found.drained:
-        yield f"Nodes to drain: {', '.join(found.drained)}"
-    if found.skipped_by_kubelets:
-        yield f"kubelets and kube-proxy skip {' and '.join(found.skipped_by_kubelets)}, without a drain"
-    if found.between:
-        second = (*found.between, found.target)[1]
-        yield (
-            f"`kubeboot upgrade abort` rolls back by one minor version: once the stages for {second} have"
-            f" begun, the cluster cannot return to {found.source}; after the upgrade it can return to"
-            f" {found.between[-1]}"
-        )
-
-
-def _plan_text(found: UpgradePlan) -> str:
-    from kubeboot.cli.output import results
-
-    rows = [(c.component, ", ".join(c.running), c.target) for c in found.versions]
-    blocks = [results.format_table(("COMPONENT", "CURRENT", "TARGET"), rows)]
-    if found.has_changes:
-        blocks += _describe_stages(found)
-    notes = "" if found.is_rollback else " and ".join(filter(None, found.notes.values()))
-    if found.has_changes and notes:
-        blocks.append(f"read before you upgrade: {notes}")
-    for finding in found.findings:
-        machine = f"{finding.host}: " if finding.host else ""
-        blocks.append(printable.lines(f"{machine}{finding}", f"    fix: {finding.hint}"))
+def _conclusion(found: UpgradePlan) -> str:
     if not found.has_changes:
-        blocks.append(f"nothing to do: all components already run the versions for {found.target}")
-    elif not found.has_begun and any(finding.level == "error" for finding in found.findings):
+        return f"nothing to do: all components already run the versions for {found.target}"
+    if found.is_refused:
         command = "abort" if found.is_rollback else "apply"
-        blocks.append(f"`kubeboot upgrade {command}` would refuse to run: fix the errors above first")
-    elif found.is_rollback:
-        blocks.append(f"to roll back to {found.target}, run `kubeboot upgrade abort`")
-    else:
-        blocks.append(f"to upgrade, run `kubeboot upgrade apply {arg(found.target)}`")
-    return printable.blocks(*blocks)
+        return f"`kubeboot upgrade {command}` would refuse to run: fix the errors above first"
+    if found.is_rollback:
+        return f"to roll back to {found.target}, run `kubeboot upgrade abort`"
+    return f"to upgrade, run `kubeboot upgrade apply {arg(found.target)}`"

@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
-import signal
-import threading
 import time
-from collections.abc import Iterator
 from typing import Any
 
 import click
@@ -44,21 +40,10 @@ def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         api = selection.connect()
         if params["dry_run"]:
             return command_output.print_preview(runtime, verification.preview(api))
-    with _interrupted_by_sigterm():
-        report = verification.verify(api, runtime.say)
+    report = verification.verify(api, runtime.say)
     nodes = {each.node for each in report.failures}
     diagnosis = causes.diagnose(runtime, nodes) if nodes else None
     seconds = time.monotonic() - started
     shown = Presentation(report, diagnosis, seconds, runtime.advice.adapt, not runtime.summarizes)
     command_output.print_output(runtime, "Verification", shown.data(), shown.text)
     return 0 if report.has_passed else 1
-
-
-@contextlib.contextmanager
-def _interrupted_by_sigterm() -> Iterator[None]:
-    """Let a run that `timeout` or a CI system stops remove its namespace, as it does after Ctrl-C."""
-    with contextlib.ExitStack() as stack:
-        if threading.current_thread() is threading.main_thread():
-            previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
-            stack.callback(signal.signal, signal.SIGTERM, previous)
-        yield

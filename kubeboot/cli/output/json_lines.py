@@ -80,9 +80,9 @@ class JsonReporter:
                 }
             case RunFinished():
                 fields = dataclasses.asdict(event) | {"seconds": round(event.seconds, 3)}
-                if not event.cluster:
-                    del fields["cluster"]
-                return "RunFinished", fields
+                return "RunFinished", {
+                    k: v for k, v in fields.items() if v or k not in ("cluster", "refused")
+                }
 
     def _waiting(self, event: StepWaiting) -> dict[str, Any]:
         fields = {"message": event.sentence, "last": event.last, "deadline": event.deadline}

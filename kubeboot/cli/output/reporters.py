@@ -4,16 +4,25 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import logging
 import threading
 from collections.abc import Callable, Iterator
 
-from kubeboot import printable, waiting
+from kubeboot import errors, printable, waiting
 from kubeboot.cli.output import summaries, text
 from kubeboot.cli.output.api import Reporter
 from kubeboot.cli.output.shared_warnings import WarningGrouper
 from kubeboot.cli.runtime import Runtime
-from kubeboot.engine.events import Decision, Event, HostFinished, Notice, StepFinished, UndoneProtection
+from kubeboot.engine.events import (
+    STOPPED,
+    Decision,
+    Event,
+    HostFinished,
+    Notice,
+    StepFinished,
+    UndoneProtection,
+)
 
 _log = logging.getLogger("kubeboot.events")
 
@@ -54,7 +63,7 @@ class EventFeed:
     """Receives the engine's events from any thread, logs them and passes them to a reporter.
 
     `clean` is applied to the text of each event before it is shown, and `adapt` to its advice. Decisions are
-    only passed to `keep`, for the end of the command.
+    only passed to `keep`, for the end of the command. `abandon` is called before the process exits at once.
     """
 
     def __init__(
@@ -63,8 +72,9 @@ class EventFeed:
         clean: Callable[[str], str] = str,
         adapt: Callable[[str], str] = str,
         keep: Callable[[Decision], None] = lambda _: None,
+        abandon: Callable[[], object] = lambda: None,
     ) -> None:
-        self._keep = keep
+        self._keep, self._abandon = keep, abandon
         self._reporter = reporter
         self._clean = clean
         self._adapt = adapt
@@ -75,6 +85,10 @@ class EventFeed:
             _log.debug("%s", event)
             if isinstance(event, Decision):
                 self._keep(event)
+                return
+            if event is STOPPED:
+                self._reporter.close()
+                self._abandon()
                 return
             self._reporter.show(text.map_sentences(self._with_adapted_advice(event), self._clean))
 
@@ -99,7 +113,9 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
     reporter = choose_reporter(runtime, dry_run=dry_run)
     if not runtime.settings.json:
         reporter = _for_reading(runtime, reporter, is_plan=dry_run)
-    opened = EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt, runtime.decisions.append)
+    stopped = errors.Interrupted("interrupted during a step", hint="run the same command again to resume")
+    abandon = functools.partial(runtime.report_error, stopped)
+    opened = EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt, runtime.decisions.append, abandon)
     runtime.pause_output, runtime.is_dry_run = opened.pause, dry_run
     # The output of a dry run is its plan, so a progress line stays out of it.
     print_progress = runtime.say_safely if dry_run else lambda line: opened(Notice("info", line))
@@ -128,7 +144,10 @@ def choose_reporter(runtime: Runtime, *, dry_run: bool = False) -> Reporter:
     if dry_run:
         from kubeboot.cli.output import plain
 
-        return plain.PlanReporter(runtime.console.print_data, runtime.stdout, diffs=settings.verbose > 0)
+        if settings.output != "markdown":
+            return plain.PlanReporter(runtime.console.print_data, runtime.stdout, diffs=settings.verbose > 0)
+        if not settings.quiet:
+            return plain.PlanReporter(runtime.console.say, runtime.stderr, diffs=settings.verbose > 0)
     if settings.quiet:
         return SilentReporter()
     terminal = runtime.stderr

@@ -157,7 +157,7 @@ def format_host_result(event: HostFinished, terminal: Terminal) -> list[str]:
         state += f", {event.changed} changed"
     reason = ": " + printable.continued(event.message) if event.message else ""
     duration = f"  {terminal.paint('dim', format_seconds(event.seconds))}" if event.seconds else ""
-    line = f"{event.host}  {terminal.paint(color, state)}" + reason + duration
+    line = f"{host_label(event.host)}  {terminal.paint(color, state)}" + reason + duration
     return [line, f"  {terminal.paint('note', 'hint:')} {event.hint}"] if event.hint else [line]
 
 
@@ -176,8 +176,10 @@ def format_fleet_summary(event: RunFinished) -> str:
 
 def format_fleet_plan_summary(event: RunFinished) -> str:
     """Format the last line of a fleet plan."""
+    if unread := event.failed - event.refused:
+        return f"{unread} {'machine' if unread == 1 else 'machines'} could not be examined"
     if event.failed:
-        return f"{event.failed} {'machine' if event.failed == 1 else 'machines'} could not be examined"
+        return "a real run would fail"
     if event.changed:
         machines = event.changed - event.cluster
         objects = "cluster objects and " if event.cluster else ""

@@ -105,6 +105,12 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
     def has_connected(self, name: str) -> bool:
         return name in self._latest
 
+    def keep_connections(self) -> None:
+        """Let later calls of `connect` return the machines that are connected, which nothing has changed."""
+        for name in self._latest.keys() - self._connecting.keys():
+            self._connecting[name] = Future()
+            self._connecting[name].set_result(self._latest[name])
+
     def reuse(self, machine: Machine) -> ConnectedMachine:
         """Return the machine as it was last connected, or connect to it if it has not been."""
         return _with_current_roles(machine, self._latest.get(machine.name) or self.connect(machine))

@@ -41,7 +41,8 @@ def run_finished(result: FleetResult, *, interrupted: bool = False) -> RunFinish
     failed = count("failed") + count("unreachable")
     changed = count("changed") + count("drift")
     cluster = any(host.host == CLUSTER for host in result.hosts)
-    return RunFinished(count("ok"), changed, failed, count("skipped"), result.seconds, interrupted, cluster)
+    counts = count("ok"), changed, failed, count("skipped")
+    return RunFinished(*counts, result.seconds, interrupted, cluster, len(result.refused))
 
 
 def report_steps(name: str, steps: Sequence[StepFinished], emit: Emit) -> HostFinished:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 
 from kubeboot import errors, retries, unknown
@@ -17,6 +17,7 @@ from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.discovery.moved_together import MovedTogether
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
@@ -26,10 +27,19 @@ from kubeboot.fleet.runs import health, pod_traffic, workers
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.request import check_request
-from kubeboot.fleet.runs.results import run_started
+from kubeboot.fleet.runs.results import run_finished, run_started
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.start import Examined, examine, start_revival, start_run
-from kubeboot.fleet.up import address_checks, moved_members, revival, server_lists
+from kubeboot.fleet.up import (
+    address_checks,
+    flat_settings,
+    moved_members,
+    plan,
+    removal_consent,
+    revival,
+    server_lists,
+    version_change,
+)
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.fleet.up.update import ClusterUpdate
@@ -45,6 +55,8 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
     """
     start = time.monotonic()
     request = check_request(options, emit)
+    if options.reviewed:
+        options.reviewed.require_request(request)
     emit(run_started("up", request.options, request.machines))
     with Connector(emit, opener, RequireIp(request.options, emit)) as connector, interruptible(emit) as stop:
         connector.reserve(request.machines)
@@ -54,6 +66,8 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         try:
             examined = read()
         except MovedTogether as moved:
+            if options.reviewed:
+                raise
             moved_members.correct(moved, runner)
             read = functools.partial(read, corrected=True)
             examined = read()
@@ -75,21 +89,32 @@ class _LateServer(Exception):
 def _repair_and_update(
     examined: Examined, read: Callable[..., Examined], repaired: tuple[HostFinished, ...], start: float
 ) -> FleetResult:
-    run = start_revival(examined) if examined.is_down or examined.needs_mending else start_run(examined)
-    while (found := run.revival) is not None:
-        with _admitting(repaired):
+    may_start = may_mend = True
+    upgraded: tuple[HostFinished, ...] = ()
+    while True:
+        with _admitting(repaired, upgraded):
+            target = version_change.find_target(examined)
+            if not (may_start and examined.is_down):
+                plan.require_reviewed(examined, has_upgraded=bool(upgraded))
+            if target and not upgraded and not (may_mend and version_change.needs_repair(examined)):
+                result = version_change.upgrade(examined, target)
+                if result.failed:
+                    examined.runner.emit(run_finished(result, interrupted=examined.runner.stop.is_set()))
+                    return result
+                upgraded, examined = result.hosts, read()
+                continue
+            repairs = may_start if examined.is_down else may_mend and examined.needs_mending
+            run = start_revival(examined) if repairs else start_run(examined)
+            if (found := run.revival) is None:
+                run = _create_or_update(_continued(run, (*repaired, *upgraded)), lambda: start_run(read()))
+                return dataclasses.replace(run.finish(start), administrators=_administrators(run))
             if (results := revival.revive(run, found)) is None:
                 return _continued(run, repaired).finish(start)
-        with _admitting(repaired := (*repaired, *results)):
-            if found.refusal:
+        with _admitting(repaired := (*repaired, *results), upgraded):
+            if found.refusal and not target:
                 raise found.refusal
-            examined = read(moved=run.moved)
             # Single machines are repaired once, and also after the API server has come back.
-            mends = found.serving is None and examined.needs_mending and not examined.is_down
-            run = start_revival(examined) if mends else start_run(examined)
-    with _admitting(repaired):
-        run = _create_or_update(_continued(run, repaired), lambda: start_run(read()))
-        return dataclasses.replace(run.finish(start), administrators=_administrators(run))
+            may_start, may_mend, examined = False, found.serving is None, read(moved=run.moved)
 
 
 def _administrators(run: FleetRun) -> str:
@@ -109,15 +134,15 @@ def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:
     run.discover_etcd()
     address_checks.check(run)
     run.report_left_out()
-    if ipv6.is_wanted(run):
-        if not add_ipv6.add(run):
+    confirmed = removal_consent.Confirmed((), ())
+    if run.cluster:
+        confirmed = removal_consent.confirm(run, run.cluster)
+    if ipv6.is_wanted(run) or network_switch.is_wanted(run):
+        if not (add_ipv6.add(run) if ipv6.is_wanted(run) else network_switch.switch(run)):
             return run
-        run = _continued(read(), run.final_results())
-        run.discover_etcd()
-    elif network_switch.is_wanted(run):
-        if not network_switch.switch(run):
-            return run
-        run = _continued(read(), run.final_results())
+        earlier, run = run, read()
+        run.removal_results = earlier.removal_results
+        _continued(run, earlier.results.in_order(each.name for each in earlier.machines)).drop_failed()
         run.discover_etcd()
     with locking(run) as locks:
         if run.cluster is None:
@@ -135,9 +160,12 @@ def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:
                 server_lists.update_all(run, locks)
                 new.save_inventory()
         else:
+            if run.options.reviewed:
+                locks.lock_fleet()  # Another run may have ended since the comparison.
+                run.options.reviewed.require_stored(flat_settings.stored(discover.refresh(run.cluster)))
             update = ClusterUpdate(run, run.cluster, locks)
             run.options.before_changes(run.factory.cluster_id)
-            with update.connecting_leaving_machines():
+            with update.connecting_leaving_machines(confirmed):
                 update.remove_first_machines()
                 update.remove_empty_members()
                 update.join_replacing_load_balancers()
@@ -160,7 +188,11 @@ def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:
     return run
 
 
-def _admitting(repaired: Iterable[HostFinished]) -> AbstractContextManager[None]:
+def _admitting(
+    repaired: Iterable[HostFinished], upgraded: Sequence[HostFinished]
+) -> AbstractContextManager[None]:
+    if upgraded:
+        return errors.after_changes("this run has upgraded the cluster")
     names = shortened(dict.fromkeys(each.host for each in repaired))
     return errors.after_changes(f"this run has repaired {names}" if names else "")
 

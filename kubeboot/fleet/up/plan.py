@@ -7,11 +7,15 @@ import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import get_args
 
+from kubeboot import errors, read_only
 from kubeboot.actions.state import advice
 from kubeboot.actions.state.revival import NOT_COMPARED
 from kubeboot.config.node import Role
-from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
+from kubeboot.config.rules import feature_gates
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Event, HostFinished, Notice, PredictedRefusal, StepFinished
 from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connected import ConnectedMachine
@@ -20,17 +24,28 @@ from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.network_switch import apply as network_switch
-from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.runs import execute, machine_changes, stored_inventory, workers
 from kubeboot.fleet.runs.execute import Preview, TaskRunner
 from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.request import check_request
 from kubeboot.fleet.runs.results import report_steps, run_finished, run_started
 from kubeboot.fleet.runs.run import FleetRun, Revival
-from kubeboot.fleet.runs.start import examine, start_revival, start_run
+from kubeboot.fleet.runs.start import Examined, examine, start_revival, start_run
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import address_checks, departures, plan_departures, revival, update
+from kubeboot.fleet.up import (
+    address_checks,
+    departures,
+    flat_settings,
+    plan_departures,
+    removal_consent,
+    revival,
+    summary,
+    update,
+    version_change,
+)
 from kubeboot.fleet.up.packages import RequireIp
+from kubeboot.fleet.up.summary import Disruption, PlanResult
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.cached import ClusterReadCache
@@ -38,45 +53,105 @@ from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.steps import playbooks
 
 _REFUSED = "`kubeboot up` would refuse this machine, because it fails preflight"
+_BLOCKED = "`kubeboot up` would fail at the step {}"
 
 
-def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
-    """Compare every reachable machine with the description. Those that differ have the state `drift`."""
+def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> PlanResult:
+    """Compare every reachable machine with the description.
+
+    Those that differ have the state `drift`, or `failed` if `up` would refuse them.
+    """
     start = time.monotonic()
     request = check_request(options, emit)
+    if options.reviewed:
+        options.reviewed.require_request(request)
     emit(run_started("plan", request.options, request.machines))
     with connect.Connector(emit, opener, RequireIp(request.options, emit, dry_run=True)) as connector:
         connector.reserve(request.machines)
         connector.connect_early(
             machine for machine in request.machines if machine.role not in connect.DISCOVERY_ROLES
         )
-        runner = TaskRunner(emit, threading.Event())
-        examined = examine(request, connector, runner, PLAN)
-        begin = start_revival if examined.is_down and not examined.refusal else start_run
-        run = begin(examined, dry_run=True)
-        listed = _ListedSteps()
-        if run.revival is None or not _report_revival(run, run.revival):
-            run.discover_etcd()
-            address_checks.check(run)
-            run.report_left_out()
-            if run.cluster is None:
-                _report_all(run, _new_cluster_tasks(run), (), listed)
-            else:
-                _report_update(run, run.cluster, listed)
-        stored = _report_last_task(run, run.cluster, listed) if run.cluster else ()
-    total = FleetResult((*run.final_results(), *stored), time.monotonic() - start)
-    emit(run_finished(total))
-    return total
+        examined = examine(request, connector, TaskRunner(emit, threading.Event()), PLAN)
+        result = dataclasses.replace(_preview(examined), seconds=time.monotonic() - start)
+    emit(run_finished(result))
+    return result
 
 
-class _ListedSteps:
-    """Lists a cluster step only with the first task that has it, because the others would find it done."""
+def require_reviewed(examined: Examined, *, has_upgraded: bool) -> None:
+    """Refuse a run that would go beyond its reviewed plan, if it has one."""
+    if examined.request.options.reviewed:
+        silent = dataclasses.replace(examined.runner, emit=lambda event: None)
+        with read_only.scope(is_thorough=True):
+            _preview(dataclasses.replace(examined, runner=silent), has_upgraded=has_upgraded)
+        examined.connector.keep_connections()
 
-    def __init__(self) -> None:
+
+def _preview(examined: Examined, *, has_upgraded: bool = False) -> PlanResult:
+    found, reviewed = _Findings(examined), examined.request.options.reviewed
+    examined = dataclasses.replace(examined, runner=dataclasses.replace(examined.runner, emit=found.emit))
+    if reviewed and not examined.is_down:
+        cluster = examined.found.cluster
+        reviewed.require_cluster(cluster.known.id if cluster else None)
+        if cluster and not has_upgraded:
+            reviewed.require_stored(flat_settings.stored(cluster))
+    if target := version_change.find_target(examined):
+        result = _preview_upgrade(examined, target, found)
+    else:
+        result = _preview_update(examined, found)
+    if reviewed and result.is_compared:
+        reviewed.require_covered(result, has_upgraded=has_upgraded)
+    return result
+
+
+def _preview_update(examined: Examined, found: _Findings) -> PlanResult:
+    begin = start_revival if examined.is_down and not examined.refusal else start_run
+    run = begin(examined, dry_run=True)
+    is_compared = run.revival is None or not _report_revival(run, run.revival, found)
+    if is_compared:
+        run.discover_etcd()
+        address_checks.check(run)
+        run.report_left_out()
+        if run.cluster is None:
+            _report_all(run, _new_cluster_tasks(run), (), found)
+        else:
+            _report_update(run, run.cluster, found)
+    is_drifted = run.cluster is not None and _report_last_task(run, run.cluster, found)
+    result = found.result(run, run, run.factory.spec, is_drifted=is_drifted)
+    return result if is_compared else dataclasses.replace(result, is_compared=False, after={})
+
+
+def _preview_upgrade(examined: Examined, target: str, found: _Findings) -> PlanResult:
+    unchanged = version_change.require_alone(examined, target)
+    run, upgrade = version_change.examine(examined, target)
+    names = [each.name for each in run.machines if run.results.is_good(each.name)]
+    drained = (run.nodes[node].name for node in upgrade.drained)
+    found.disruptions += summary.of_upgrade(upgrade, names, drained)
+    found.errors += (each.name for each in upgrade.findings if upgrade.is_refused and each.level == "error")
+    for name in names:
+        run.results.add(HostFinished(name, "drift", message=f"would be upgraded to {upgrade.target}"))
+    spec = feature_gates.drop_obsolete(unchanged.factory.spec, upgrade.target)
+    return dataclasses.replace(found.result(run, unchanged, spec), upgrade=upgrade)
+
+
+class _Findings:
+    """What the previews have found so far."""
+
+    def __init__(self, examined: Examined) -> None:
+        self._request, self._emit = examined.request, examined.runner.emit
         self._seen: set[tuple[str, str, str]] = set()
+        self._steps: list[StepFinished] = []
+        self.disruptions: list[Disruption] = []
+        self.refused: set[str] = set()
+        self.errors: list[str] = []
+        """The names of the checks for which `up` would refuse the whole run."""
+
+    def emit(self, event: Event) -> None:
+        if isinstance(event, PredictedRefusal):
+            self.errors.append(event.message.partition(":")[0])
+        self._emit(event)
 
     def without_repeats(self, preview: Preview) -> Preview:
-        """Return the preview without the cluster steps that were already listed with the same result."""
+        """Keep a cluster step only in the first task that has it, because the others would find it done."""
         shared = {
             step: (step.step, step.state, step.summary) for step in preview.steps if step.host == CLUSTER
         }
@@ -84,11 +159,45 @@ class _ListedSteps:
         self._seen.update(shared.values())
         return dataclasses.replace(preview, steps=steps)
 
+    def add(self, name: str, steps: Iterable[StepFinished], *, is_member: bool) -> None:
+        """Note a machine's steps under its name in the inventory."""
+        pending = (step for step in steps if step.state != "ok")
+        named = [step if step.host == CLUSTER else dataclasses.replace(step, host=name) for step in pending]
+        self._steps += named
+        self.disruptions += summary.of_steps(named, is_member=is_member)
 
-def _report_revival(run: FleetRun, found: Revival) -> bool:
+    def result(
+        self, run: FleetRun, compared: FleetRun, spec: ClusterSpec, *, is_drifted: bool = False
+    ) -> PlanResult:
+        """Return the outcomes of `run`, and how `spec` differs from the settings that `compared` has read."""
+        hosts, cluster = run.final_results(), compared.cluster
+        if self.errors:
+            message = f"`kubeboot up` would refuse to run, because of {', '.join(dict.fromkeys(self.errors))}"
+            hosts += (HostFinished(CLUSTER, "failed", message=message, reason=errors.PreflightFailed.reason),)
+            self._emit(hosts[-1])
+            self.refused.add(CLUSTER)
+        elif is_drifted:
+            hosts += (HostFinished(CLUSTER, "drift", changed=1),)
+        order = get_args(summary.Kind)
+        return PlanResult(
+            hosts,
+            0.0,
+            refused=frozenset(self.refused),
+            selected=self._request.given.selected,
+            requested=flat_settings.requested(self._request),
+            cluster_name=spec.cluster_name,
+            cluster_id=cluster.known.id if cluster else None,
+            before=flat_settings.stored(cluster, compared.members) if cluster else {},
+            after=flat_settings.resulting(compared, spec),
+            disruptions=tuple(sorted(dict.fromkeys(self.disruptions), key=lambda d: order.index(d.action))),
+            steps=tuple(self._steps),
+        )
+
+
+def _report_revival(run: FleetRun, revived: Revival, found: _Findings) -> bool:
     """Show how `up` would bring back the API. Return False if it responds, and only lacks the settings."""
     with ClusterReadCache() as answers:
-        previews = [execute.preview(task, answers) for task in revival.plan_tasks(run, found).values()]
+        previews = [execute.preview(task, answers) for task in revival.plan_tasks(run, revived).values()]
     if run.results.is_good(run.lead.name) and all(preview.clean for preview in previews):
         discover.require_no_settings(run.lead)
         return False
@@ -98,13 +207,13 @@ def _report_revival(run: FleetRun, found: Revival) -> bool:
         )
     run.runner.emit(Notice("warning", NOT_COMPARED.format("up")))
     for preview in previews:
-        _report(run, preview)
+        _report(run, preview, found)
     return True
 
 
-def _report_update(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> None:
-    removed = update.removed_machines(run)
-    update.warn_of_storage(run, cluster, removed)
+def _report_update(run: FleetRun, cluster: Cluster, found: _Findings) -> None:
+    removed = removal_consent.removed_machines(run)
+    removal_consent.warn_of_storage(run, cluster, removed)
     demoted = departed.find_demoted(cluster, run.pending, run.connector)
     run.pending = tuple(machine for machine in run.pending if machine not in demoted)
     with departures.connecting(run, cluster, removed, demoted) as leaving:
@@ -115,20 +224,26 @@ def _report_update(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> Non
             run.factory = dataclasses.replace(run.factory, ignored=ignored)
         if ipv6.is_wanted(run):
             tasks = add_ipv6.preview(run)
+            found.disruptions.append(Disruption("add-ipv6", CLUSTER, description="add IPv6 permanently"))
         elif network_switch.is_wanted(run):
             tasks = network_switch.preview(run)
         else:
             tasks = run.plan_machines(cluster, run.plan_etcd_machines(cluster), removed)
-        _report_all(run, update.expecting_new_members(tasks), (*removed, *demoted), listed)
+        _report_all(run, update.expecting_new_members(tasks), (*removed, *demoted), found)
         clients = departures.Clients(run, cluster, leaving)
-        run.removal_results = tuple(plan_departures.report(clients, each) for each in leaving)
+        for departure in leaving:
+            result, steps = plan_departures.report(clients, departure)
+            run.removal_results += (result,)
+            found.refused |= {result.host} if result.state == "failed" else set()
+            found.add(departure.name, steps, is_member=False)
+            found.disruptions += plan_departures.disruptions(departure)
 
 
 def _report_all(
-    run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine], listed: _ListedSteps
+    run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine], found: _Findings
 ) -> None:
     for preview in _previews(run, tasks, leaving):
-        _report(run, listed.without_repeats(preview))
+        _report(run, found.without_repeats(preview), found)
 
 
 def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:
@@ -201,7 +316,7 @@ def _nodes_of(run: FleetRun, machine: Machine) -> Iterator[NodeInfo]:
             yield peer
 
 
-def _report(run: FleetRun, preview: Preview) -> None:
+def _report(run: FleetRun, preview: Preview, found: _Findings) -> None:
     """Emit a machine's steps, and those that follow once there is a cluster to join."""
     later = (
         tuple(_later_steps(preview.task, run.factory.hooks.playbooks))
@@ -209,13 +324,19 @@ def _report(run: FleetRun, preview: Preview) -> None:
         else ()
     )
     result = report_steps(preview.task.name, (*preview.steps, *later), run.runner.emit)
+    found.add(preview.task.name, (*preview.steps, *later), is_member=preview.task.is_member)
     for decision in preview.decisions:
         run.runner.emit(decision)
     if not result.changed:
         result = dataclasses.replace(result, state="ok")
-    if (error := preview.refusal) is not None:
-        run.runner.emit(Notice("warning", f"{_REFUSED}; {error.hint}", result.host))
-        result = dataclasses.replace(result, message=_REFUSED, hint=error.hint, reason=error.reason)
+    # While a server is down, a step may be blocked only until the run has repaired that server.
+    blocked = None if run.verdict.down else next((s for s in preview.steps if s.state == "blocked"), None)
+    if cause := preview.refusal or blocked:
+        message = _BLOCKED.format(cause.step) if cause is blocked else _REFUSED
+        result = dataclasses.replace(
+            result, state="failed", message=message, hint=cause.hint, reason=cause.reason
+        )
+        found.refused.add(result.host)
     run.results.add(result)
 
 
@@ -245,11 +366,12 @@ _ROLES: Mapping[Role, str] = {
 }
 
 
-def _report_last_task(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> tuple[HostFinished, ...]:
-    """Return an outcome for `@cluster` if the stored inventory or the placement of CoreDNS would change."""
-    preview = listed.without_repeats(stored_inventory.preview_inventory(run, cluster))
+def _report_last_task(run: FleetRun, cluster: Cluster, found: _Findings) -> bool:
+    """Return whether the stored inventory or the placement of CoreDNS would change."""
+    preview = found.without_repeats(stored_inventory.preview_inventory(run, cluster))
     if run.options.limit or preview.clean:
-        return ()
+        return False
     for step in preview.steps:
         run.runner.emit(step)
-    return (HostFinished(CLUSTER, "drift", changed=1),)
+    found.add(CLUSTER, preview.steps, is_member=False)
+    return True

@@ -9,37 +9,56 @@ from collections.abc import Iterator
 from kubeboot import unknown
 from kubeboot.components.node.drain import Drain
 from kubeboot.components.node.leave import endpoint_outage
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import HostFinished, StepFinished
+from kubeboot.engine.step import Impact
 from kubeboot.fleet.runs import execute
 from kubeboot.fleet.runs.results import report_steps
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import leaving
 from kubeboot.fleet.up.departures import Clients
 from kubeboot.fleet.up.leaving import Departure
+from kubeboot.fleet.up.summary import Disruption
 from kubeboot.pki import addresses
 
 _REMOVED = "would be removed from the cluster"
 _DEMOTED = "would leave etcd and the control plane, be reset, and join again in its new role"
 
 
-def report(clients: Clients, departure: Departure) -> HostFinished:
-    """Emit the steps of a machine's removal under its own name, and its outcome."""
+def report(clients: Clients, departure: Departure) -> tuple[HostFinished, list[StepFinished]]:
+    """Emit and return the outcome of a machine's removal, and its steps under the machine's own name."""
     name, emit = departure.name, clients.run.runner.emit
     steps = unknown.attempt(lambda: [*_leave(clients, departure), *_afterwards(clients, departure)])
     if isinstance(steps, unknown.Unknown):
         error = steps.error
         step = StepFinished("remove/checks", name, f"Remove {name}", "blocked", 0.0, 0.0, error.message)
         steps = [dataclasses.replace(step, reason=error.reason, hint=error.hint)]
-    result = report_steps(name, [dataclasses.replace(step, host=name) for step in steps], emit)
+    steps = [dataclasses.replace(step, host=name) for step in steps]
+    result = report_steps(name, steps, emit)
     message = _DEMOTED if departure.new_role else _REMOVED
     if departure.reached is None:
         message = f"{_REMOVED}, but not reset: {departure.absence}"
     result = dataclasses.replace(result, message=message)
     if blocked := next((step for step in steps if step.state == "blocked"), None):
         message = "`kubeboot up` would refuse to remove this machine"
-        result = dataclasses.replace(result, message=message, hint=blocked.hint, reason=blocked.reason)
+        result = dataclasses.replace(
+            result, state="failed", message=message, hint=blocked.hint, reason=blocked.reason
+        )
     emit(result)
-    return result
+    return result, steps
+
+
+def disruptions(departure: Departure) -> Iterator[Disruption]:
+    """Yield the removal or demotion, which includes all its steps, and the drain."""
+    if departure.new_role:
+        yield Disruption(
+            "demote", departure.name, description="reset this control plane, and join it in its new role"
+        )
+    else:
+        reset = ", and delete its keys and its cluster data" if departure.reached else ""
+        yield Disruption("remove", departure.name, description=f"remove it from the cluster{reset}")
+    if departure.reached and departure.role in NODE_ROLES:
+        yield Disruption("drain", departure.name, description="drain the Node")
 
 
 def _leave(clients: Clients, departure: Departure) -> Iterator[StepFinished]:
@@ -70,9 +89,18 @@ def _afterwards(clients: Clients, departure: Departure) -> Iterator[StepFinished
     old, new = (spec.control_plane_endpoint or "" for spec in (clients.cluster.facts.spec, run.factory.spec))
     if old != new and addresses.host_of(old) in departure.addresses:
         title, summary = "Move the cluster's endpoint", f"controlPlaneEndpoint {old} → {new}"
-        yield change("remove/endpoint", title=title, summary=summary, outage=endpoint_outage(old))
+        yield change(
+            "remove/endpoint",
+            title=title,
+            summary=summary,
+            impact=Impact.API_GAP.value,
+            outage=endpoint_outage(old),
+        )
     if departure.reached is not None:
         leaving.read_scope(departure.reached, run.runner.emit)
         summary = f"reset {name}: stop its containers, and delete its keys and its cluster data"
         outage = f"connections through {name} are closed" if departure.role == "load_balancer" else ""
-        yield change("reset", title=f"Reset {name}", summary=summary, change="remove", outage=outage)
+        title = f"Reset {name}"
+        yield change(
+            "reset", title=title, summary=summary, change="remove", impact=Impact.DELETE.value, outage=outage
+        )

@@ -11,13 +11,12 @@ from kubeboot import errors
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import moved_machine
 from kubeboot.actions.state import advice
-from kubeboot.components.node import volumes
 from kubeboot.components.node.leave import endpoint_outage
-from kubeboot.config.node import NODE_ROLES, Role
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import HostFinished, Notice
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.discovery import departed, discover, members
+from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import health, machine_changes, machine_preflight, stored_inventory, workers
 from kubeboot.fleet.runs.batches import worker_batches
@@ -26,20 +25,15 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import departures, drained_changes, leaving, server_lists
 from kubeboot.fleet.up.leaving import Departure
+from kubeboot.fleet.up.removal_consent import Confirmed
 from kubeboot.fleet.upgrade import workers as worker_versions
-from kubeboot.inventory.model import GROUPS, Machine
+from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.kube.objects import member_names
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.plans import etcd_plans
 from kubeboot.plans import up as plans
 from kubeboot.quoting import arg
-
-_ESSENTIAL: Mapping[Role, tuple[str, str]] = {
-    "etcd": ("etcd machine", "data"),
-    "load_balancer": ("load balancer", "endpoint"),
-}
-"""The dedicated machines of which a cluster must keep one, and what they hold."""
 
 
 class ClusterUpdate:
@@ -61,11 +55,10 @@ class ClusterUpdate:
         """Why no further worker is removed."""
 
     @contextlib.contextmanager
-    def connecting_leaving_machines(self) -> Iterator[None]:
-        """Connect to machines that left the inventory or the control plane, if the user confirms that."""
+    def connecting_leaving_machines(self, confirmed: Confirmed) -> Iterator[None]:
+        """Connect to the machines that leave the cluster or the control plane with the user's consent."""
         run = self._run
-        self._removed = _confirm_removal(run, self._cluster, removed_machines(run))
-        demoted = _confirm_demotion(run, self._cluster)
+        self._removed, demoted = confirmed
         with departures.connecting(run, self._cluster, self._removed, demoted) as self._departures:
             departures.require_clients(run, self._cluster, self._departures)
             self._endpoint_holder = departures.move_endpoint(run, self._cluster, self._departures)
@@ -369,65 +362,6 @@ def expecting_new_members(tasks: dict[str, Task]) -> dict[str, Task]:
     if all(task.is_member and not task.is_down for task in tasks.values() if _is_etcd(task)):
         return tasks
     return {name: dataclasses.replace(task, etcd_is_later=True) for name, task in tasks.items()}
-
-
-def removed_machines(run: FleetRun) -> tuple[Machine, ...]:
-    """Return the machines that left the inventory. Raise ConfigInvalid if the cluster needs them."""
-    options, removed = run.options, run.departed
-    for role, (kind, use) in _ESSENTIAL.items():
-        names = ", ".join(machine.name for machine in removed if machine.role == role)
-        if names and not options.inventory.with_role(role):
-            raise errors.ConfigInvalid(
-                f"the inventory no longer has any {kind}, but the cluster's {use} is on {names}",
-                hint=f"put them back into the group {GROUPS[role]}; "
-                "`kubeboot down` removes the whole cluster",
-                reason="KB_FLEET_ROLE",
-            )
-    return removed
-
-
-def warn_of_storage(run: FleetRun, cluster: Cluster, removed: Iterable[Machine]) -> None:
-    """Name the CSI drivers of the machines that are about to be removed."""
-    for machine in (each for each in removed if each.role in NODE_ROLES):
-        if text := volumes.describe_drivers(cluster.api, members.recorded_name(machine)):
-            run.runner.emit(Notice("warning", text))
-
-
-def _confirm_removal(run: FleetRun, cluster: Cluster, removed: tuple[Machine, ...]) -> tuple[Machine, ...]:
-    """Return the machines if the user agrees to remove them, or else none."""
-    names = tuple(machine.name for machine in removed)
-    warn_of_storage(run, cluster, removed)
-    if not removed or run.options.confirm_reset(names, cluster.known.name):
-        return removed
-    if pending := [name for name in names if name not in run.members.removed]:
-        message = (
-            f"these machines are no longer in the inventory and were left unchanged: {', '.join(pending)}; "
-            "pass --yes to remove them, or list them again if your inventory is outdated"
-        )
-        run.runner.emit(Notice("warning", message))
-    if gone := [name for name in names if name in run.members.removed]:
-        message = f"{', '.join(gone)} left the cluster earlier; `sudo kubeboot reset` cleans such a machine"
-        run.runner.emit(Notice("info", message))
-    return ()
-
-
-def _confirm_demotion(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
-    """Return the demoted control planes if the user agrees, or else mark them as failed."""
-    demoted = departed.find_demoted(cluster, run.options.inventory.select(run.options.limit), run.connector)
-    if not demoted or run.options.confirm_reset(tuple(m.name for m in demoted), cluster.known.name):
-        return demoted
-    run.results.fail({machine.name: _demotion_refused(machine) for machine in demoted})
-    run.drop_failed()
-    return ()
-
-
-def _demotion_refused(machine: Machine) -> errors.KubebootError:
-    return errors.Occupied(
-        f"{machine.name} is a control plane of this cluster, but its inventory role is {machine.role}",
-        hint="pass --yes to remove it from etcd and the control plane, reset it and join it again; or list "
-        "it as a control plane again",
-        reason="KB_MEMBER",
-    )
 
 
 def _waves(

@@ -69,6 +69,11 @@ class UpgradePlan:
         return {version: _NOTES.format(versions.minor_of(version).removeprefix("v")) for version in way}
 
     @property
+    def is_refused(self) -> bool:
+        """Whether a finding would stop the run before its first change."""
+        return not self.has_begun and any(finding.level == "error" for finding in self.findings)
+
+    @property
     def has_changes(self) -> bool:
         """Whether anything runs another version, or an unfinished run has stages left."""
         return self.has_begun or any(set(change.running) - {change.target} for change in self.versions)
@@ -81,7 +86,7 @@ def plan(
     with staged_run.preview_cluster(purpose.UPGRADE_PLAN, options.fleet, emit, opener) as run:
         run.connect_pending()
         version = version or str(begin.newest_step(run))
-        return _examine(run, begin.begin(run, version, dry_run=True), options)
+        return examine(run, begin.begin(run, version, dry_run=True), options)
 
 
 def plan_rollback(
@@ -90,10 +95,11 @@ def plan_rollback(
     """Examine the cluster for the version that it had before the upgrade."""
     with staged_run.preview_cluster(purpose.UPGRADE_ROLLBACK, options.fleet, emit, opener) as run:
         run.connect_pending()
-        return _examine(run, begin.begin_rollback(run, dry_run=True), options)
+        return examine(run, begin.begin_rollback(run, dry_run=True), options)
 
 
-def _examine(run: FleetRun, upgrade: begin.NextUpgrade, options: UpgradeOptions) -> UpgradePlan:
+def examine(run: FleetRun, upgrade: begin.NextUpgrade, options: UpgradeOptions) -> UpgradePlan:
+    """Return the plan for a run whose machines are all connected."""
     record = upgrade.record
     *between, target = (record.destination, *upgrade.later)
     cluster, tasks = staged_run.require_cluster(run), staged_run.plan_tasks(run, "KB_UPGRADE")
