@@ -64,6 +64,8 @@ class MachineLists:
             kind = None
         if kind not in self._loaded:
             settings = _settings(self.inventory(kind)) if kind in (Kind.INVENTORY, Kind.FROM) else ()
+            if kind is Kind.FROM and self._has_complete_file():  # What it omits must not seem to be set.
+                settings = [each for each in settings if each.path == ("clusterName",)]
             purpose = layers.CREATE if kind else layers.INSPECT
             path = self._ansible.source if kind is Kind.INVENTORY else ""
             loaded = self._loaded[kind] = config_flags.load_config(
@@ -72,6 +74,13 @@ class MachineLists:
             if kind in (Kind.INVENTORY, Kind.FROM) and loaded.spec.ssh.model_dump(exclude_defaults=True):
                 current_runtime(self._ctx).warn(f"`ssh` applies only to `hosts`, and not to --{kind.value}")
         return self._loaded[kind]
+
+    def _has_complete_file(self) -> bool:
+        from kubeboot.config import loader
+
+        documents = loader.read_each(self.paths, config_flags.reader(self._ctx))
+        says = [fields["complete"] for _, fields in documents if "complete" in fields]
+        return self._ctx.command.name in ("up", "plan") and says[-1:] == [True]
 
     @functools.cached_property
     def stored(self) -> StoredFleet:

@@ -13,7 +13,8 @@ from kubeboot import errors
 from kubeboot.config import addons, derived, new_cluster, removals, versions
 from kubeboot.config.problems import ConfigProblems, Problem
 from kubeboot.config.rules import all_rules
-from kubeboot.config.spec import ClusterSpec, Model, Networking
+from kubeboot.config.security import NEW_CLUSTER_PROFILE
+from kubeboot.config.spec import Artifacts, ClusterSpec, Model, Networking
 
 M = TypeVar("M", bound=Model)
 
@@ -92,7 +93,7 @@ FIXED = (
 )
 """These fields are immutable, because machines that the current command does not change depend on them."""
 
-_LOCAL = ("node", "ssh", "hosts", "hooks", "cluster_id")
+_LOCAL = ("node", "ssh", "hosts", "hooks", "cluster_id", "complete")
 """Fields about machines and about the file itself, which the cluster does not store."""
 _OVERRIDABLE = ("artifacts", "patches", "containerd", "open_firewall")
 """Fields that a joining machine may set differently."""
@@ -131,7 +132,7 @@ def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
     paths = requested.removed
     if not paths:
         return existing
-    spec = removals.apply(existing, paths, _defaults(existing))
+    spec = removals.apply(existing, paths, defaults(existing, requested))
     for fixed in FIXED:
         section = fixed.field.partition(".")[0]
         if section != fixed.field and (section,) in paths:
@@ -152,14 +153,27 @@ def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
     return spec.model_copy(update={"addons": {**spec.addons, **taken_back, **disabled}})
 
 
-def _defaults(existing: ClusterSpec) -> ClusterSpec:
-    """Return a new cluster's settings. Kubelets are verified only if they are known to have certificates."""
-    networking = Networking(pod_network=existing.networking.pod_network)
+def defaults(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
+    """Return the values of `null`: a new cluster's, with the profile and the source that the request leaves.
+
+    Kubelets are verified only if they are known to have certificates.
+    """
+    profile = NEW_CLUSTER_PROFILE if removals.covers(requested.removed, "profile") else existing.profile
     spec = new_cluster.with_defaults(
-        ClusterSpec(kubernetes_version=existing.kubernetes_version, networking=networking)
+        ClusterSpec(
+            kubernetes_version=existing.kubernetes_version,
+            profile=requested.profile if "profile" in requested.model_fields_set else profile,
+            networking=Networking(pod_network=existing.networking.pod_network),
+        )
     )
     verification = {"verify_kubelets": existing.api_server.verify_kubelets or None}
-    return spec.model_copy(update={"api_server": spec.api_server.model_copy(update=verification)})
+    return spec.model_copy(
+        update={
+            "profile": NEW_CLUSTER_PROFILE,
+            "api_server": spec.api_server.model_copy(update=verification),
+            "artifacts": Artifacts() if requested.artifacts.is_offline else spec.artifacts,
+        }
+    )
 
 
 def _keep_notation(spec: M, existing: M, attribute: str) -> M:
@@ -216,7 +230,8 @@ def with_adoption_choices(existing: ClusterSpec, requested: ClusterSpec) -> Clus
 def without_version(requested: ClusterSpec) -> ClusterSpec:
     """Return the spec as if no Kubernetes version had been set in it."""
     fields = requested.model_fields_set - {"kubernetes_version"}
-    return ClusterSpec.model_construct(_fields_set=fields, **dict(requested)).removing(requested.removed)
+    spec = ClusterSpec.model_construct(_fields_set=fields, **dict(requested))
+    return spec.written_with(requested.notation, minor_only=False)
 
 
 def with_open_patch(requested: ClusterSpec, version: str) -> ClusterSpec:

@@ -30,7 +30,7 @@ def _paths(table: Mapping[str, str]) -> frozenset[Path]:
 INERT = _paths(
     {
         "": "apiVersion kind clusterID clusterState clusterName kubernetesVersion controlPlaneEndpoint "
-        "profile single openFirewall saveMemory tuneResources compatibility featureGates.*",
+        "complete profile single openFirewall saveMemory tuneResources compatibility featureGates.*",
         "networking": "podNetwork kubeProxy podSubnet serviceSubnet dnsDomain mtu encryption flannelMode "
         "restrictPorts restrictMetrics restrictVxlan trustedRanges blockMetadata metadataAddresses "
         "ciliumPorts.*",

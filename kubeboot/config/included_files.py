@@ -77,7 +77,8 @@ def _read_addons(directory: str, spec: ClusterSpec, report: _Report) -> dict[str
     at: FieldPath = ("addonTemplates", "directory")
     given = {*addons.shipped(), spec.networking.traits.addon, *spec.addon_templates.inline}
     needed = [name for name in spec.addons if addons.is_enabled(spec, name) and name not in given]
-    may_be_empty, is_missing = not needed and not given >= {*spec.addons}, user_files.is_missing(directory)
+    may_be_empty = not needed and (spec.complete or not given >= {*spec.addons})
+    is_missing = user_files.is_missing(directory)
     try:
         entries = () if is_missing and may_be_empty else pathlib.Path(directory).iterdir()
         paths = sorted(p for p in entries if not p.name.startswith(".") and not p.is_file())

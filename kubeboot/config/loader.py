@@ -14,6 +14,7 @@ from kubeboot.config import (
     file_kinds,
     included_files,
     layers,
+    placeholders,
     removals,
     syntax,
     versions,
@@ -100,11 +101,15 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     merged = layers.merge(base.layer, inventory, environment, named.layer, flags)
     data, state = cluster_file(merged.data)
     merged, removed = removals.extract(Layer(data, merged.origins))
+    merged, hidden = placeholders.extract(merged)
+    complete = (*base.complete, *named.complete, *_complete_parts(inventory))
+    beside = {*removals.paths_in(data)}.difference(*map(removals.paths_in, complete))
     joins = purpose.joins_cluster or named.run.endpoint is not None
     may_exist = joins or purpose.cluster_may_exist
     if not may_exist:  # an existing cluster keeps its parts, and only skips their phases
         merged = layers.merge(combine.disabled_parts(named.run.skip_phases), merged)
     spec, invalid = validate(_canonical(merged.data), merged.origins)
+    invalid = [problem for problem in invalid if not (spec and placeholders.explain(problem, hidden))]
     certain, _ = _split_conflicts(invalid, merged.origins)
     problems = [*base.problems, *named.problems, *(certain if may_exist else invalid)]
     if problems or spec is None:
@@ -117,6 +122,7 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
             if unreadable
             else [included_files.move_to_file_field(problem) for problem in all_rules.check(spec)]
         )
+        invalid = [problem for problem in invalid if not placeholders.explain(problem, hidden)]
         invalid = with_origins([*unreadable, *invalid], merged.origins)
         certain, conflicts = _split_conflicts(invalid, merged.origins)
         if problems := certain if may_exist else invalid:
@@ -133,7 +139,7 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     )
     names = (*base.sources, *named.sources)
     return LoadedConfig(
-        spec.removing(removed),
+        spec.written_with(spec.notation, removed=removed, placeholders=hidden, beside=frozenset(beside)),
         named.run.merged_over(base.run),
         warnings,
         names,
@@ -142,6 +148,10 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         bool(state),
         written_paths=paths.written,
     )
+
+
+def _complete_parts(layer: Layer) -> tuple[Mapping[str, Any], ...]:
+    return (layer.data,) if layer.data.get("complete") is True else ()
 
 
 def _without_unsupported_version(files: _Content) -> _Content:
@@ -205,6 +215,8 @@ class _Content:
     warnings: tuple[str, ...] = ()
     problems: tuple[Problem, ...] = ()
     sources: tuple[str, ...] = ()
+    complete: tuple[Mapping[str, Any], ...] = ()
+    """The fields of each file that has `complete: true`."""
 
 
 def reader(stdin: BinaryIO | None) -> Read:
@@ -233,7 +245,8 @@ def _read_all(
         for name, text, problem in read(source):
             part = _Content(problems=(problem,)) if problem else _parse(name, text, unwanted)
             layer = paths.resolve(part.layer, workstation_paths.directories_of(name))
-            parts.append(dataclasses.replace(part, layer=layer, sources=(name,)))
+            complete = _complete_parts(layer)
+            parts.append(dataclasses.replace(part, layer=layer, sources=(name,), complete=complete))
     content = _merge(parts)
     return dataclasses.replace(content, layer=_add_kubeadm_port(content.layer))
 
@@ -262,6 +275,7 @@ def _merge(parts: Sequence[_Content]) -> _Content:
         tuple(warning for part in parts for warning in part.warnings),
         tuple(problem for part in parts for problem in part.problems),
         tuple(source for part in parts for source in part.sources),
+        tuple(fields for part in parts for fields in part.complete),
     )
 
 

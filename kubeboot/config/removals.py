@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from pydantic import BaseModel
@@ -21,6 +21,20 @@ _INCLUDED: Mapping[FieldPath, FieldPath] = {
     ("addonTemplates", "directory"): ("addonTemplates", "inline"),
 }
 """Fields that refer to a file or directory, and the fields in which the cluster stores that content."""
+_WITH_REQUIRED_FIELDS = (("etcd", "snapshots", "s3"), ("etcd", "external"), ("loadBalancer", "virtualIP"))
+
+
+def has_required_fields(path: FieldPath) -> bool:
+    """Return whether this section is either absent, or needs some of its fields."""
+    return path in _WITH_REQUIRED_FIELDS or path[:-1] == ("addonTemplates", "inline")
+
+
+def paths_in(data: Mapping[str, Any], at: FieldPath = ()) -> Iterator[FieldPath]:
+    """Yield the path of each field and key. A reference to a file stands for the field with its content."""
+    for key, value in data.items():
+        yield _INCLUDED.get((*at, key), (*at, key))
+        if isinstance(value, dict):
+            yield from paths_in(value, (*at, key))
 
 
 def extract(layer: Layer) -> tuple[Layer, tuple[FieldPath, ...]]:
@@ -40,23 +54,34 @@ def extract(layer: Layer) -> tuple[Layer, tuple[FieldPath, ...]]:
                 if not (origin and origin.raw == "") and (not known or key in known):
                     yield path
 
-    def strip(data: Mapping[str, Any], at: FieldPath) -> dict[str, Any]:
-        kept = ((key, value) for key, value in data.items() if (*at, key) not in found)
-        return {key: strip(value, (*at, key)) if isinstance(value, dict) else value for key, value in kept}
-
     found = dict.fromkeys(find(layer.data, ()))
-    origins = {path: origin for path, origin in layer.origins.items() if path not in found}
-    return Layer(strip(layer.data, ()), origins), tuple(found)
+    return strip(layer, found), tuple(found)
+
+
+def strip(layer: Layer, paths: Container[FieldPath]) -> Layer:
+    """Return the layer without the values at these paths."""
+
+    def without(data: Mapping[str, Any], at: FieldPath) -> dict[str, Any]:
+        kept = ((key, value) for key, value in data.items() if (*at, key) not in paths)
+        return {key: without(value, (*at, key)) if isinstance(value, dict) else value for key, value in kept}
+
+    origins = {path: origin for path, origin in layer.origins.items() if path not in paths}
+    return Layer(without(layer.data, ()), origins)
 
 
 def insert(document: Mapping[str, Any], paths: Iterable[FieldPath]) -> dict[str, Any]:
     """Return the document with `null` at these paths, as it was before `extract`."""
+    return with_values(document, dict.fromkeys(paths).items())
+
+
+def with_values(document: Mapping[str, Any], values: Iterable[tuple[FieldPath, object]]) -> dict[str, Any]:
+    """Return the document with these values at their paths."""
     result = copy.deepcopy(dict(document))
-    for *parents, name in paths:
+    for (*parents, name), value in values:
         section = result
         for parent in parents:
             section = section.setdefault(str(parent), {})
-        section[str(name)] = None
+        section[str(name)] = copy.deepcopy(value)
     return result
 
 

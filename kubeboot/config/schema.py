@@ -112,6 +112,8 @@ def _describe(model: str, properties: dict[str, Any], new: ClusterSpec) -> None:
 
 DESCRIPTIONS: Mapping[str, str] = {
     "ClusterSpec.clusterID": "the ID of this file's cluster, or of one that this cluster has replaced",
+    "ClusterSpec.complete": "let `up` undo the settings that an earlier complete file has set and this one "
+    "omits; see [changing.md](changing.md#complete-files)",
     "ClusterSpec.clusterName": "the cluster's name in certificates and kubeconfigs",
     "ClusterSpec.kubernetesVersion": "the Kubernetes version; a minor version such as `1.37` means its "
     "pinned release",

@@ -1,6 +1,7 @@
-"""The settings whose values kubeboot does not print: `extraEnvs`, `patches` and the snapshots' command.
+"""The settings whose values kubeboot does not print.
 
-They are still readable in the cluster, in mirror pods and in ConfigMap kubeboot-config.
+`extraEnvs`, `patches` and the snapshots' command are still readable in the cluster, in mirror pods and in
+ConfigMap kubeboot-config.
 """
 
 from __future__ import annotations
@@ -13,7 +14,8 @@ from typing import Any
 import yaml
 
 from kubeboot import render
-from kubeboot.config import url_credentials
+from kubeboot.config import addons, derived, url_credentials
+from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.spec import ClusterSpec
 
 HIDDEN = "***"
@@ -30,6 +32,11 @@ _NO_PASSWORD = re.compile(r"(?i)|true|false|[/$].*")
 _STRUCTURE = frozenset({"apiVersion", "kind", "name", "namespace", "op", "path", "from", "$patch"})
 """The fields of a patch that say what it changes."""
 _SECRET_FIELDS = (("extraEnvs", "value"), ("patches", "patch"), ("snapshots", "command"))
+_SECRET_KIND = re.compile(r"""\bkind["']?\s*:[^\n,}]*\bSecret\b|\bstringData\b""")
+_NETWORK_ADDONS = frozenset(each.addon for each in TRAITS.values())
+_SWITCHES = (addons.ENABLED, addons.MANAGED, addons.MANAGER)
+_SHORTEST_KEY = 100
+"""A chart's value of this length may be a private key, whatever its name."""
 _SECTIONS = {
     "apiServer": "api_server",
     "controllerManager": "controller_manager",
@@ -50,6 +57,54 @@ def hide(document: Any, path: tuple[str, ...] = ()) -> Any:  # noqa: ANN401 - YA
     if isinstance(document, Mapping):
         return {key: hide(value, (*path, str(key))) for key, value in document.items()}
     return [hide(item, path) for item in document] if isinstance(document, list | tuple) else document
+
+
+def without_secrets(document: Mapping[str, Any], spec: ClusterSpec) -> dict[str, Any]:
+    """Return a Cluster document as plans, summaries and printed files may show it. `spec` has its addons.
+
+    Besides what `hide` replaces, that omits the credentials in URLs, the addons' secret options, and the
+    templates with Secrets.
+    """
+    result: dict[str, Any] = url_credentials.hide(hide(document))
+    templates = (result.get("addonTemplates") or {}).get("inline") or {}
+    enabled = result.get("addons") or {}
+    known = addons.available(spec) if enabled else {}
+    for name, given in enabled.items():
+        if given and name in _NETWORK_ADDONS:
+            enabled[name] = _without_keys(given)
+        elif given:
+            # Without the addon's description, no option is known to be public.
+            options = known[name].description.options if name in known else {}
+            public = (*_SWITCHES, *(key for key, option in options.items() if not option.secret))
+            enabled[name] = {key: value if key in public else HIDDEN for key, value in given.items()}
+    for name, files in templates.items():
+        if files and name in _NETWORK_ADDONS:
+            templates[name] = HIDDEN
+        elif files:
+            _hide_in_template(files)
+    return result
+
+
+def _hide_in_template(files: dict[str, Any]) -> None:
+    if _SECRET_KIND.search(files["objects"]):
+        files["objects"] = HIDDEN
+    options = derived.value_at(files, "description.options")
+    for option in options.values() if isinstance(options, Mapping) else ():
+        if derived.value_at(option, "secret") and option.get("default"):
+            option["default"] = HIDDEN
+
+
+def _without_keys(value: Any, name: str = "") -> Any:  # noqa: ANN401 - YAML is untyped
+    """Hide what seems secret among the values of a chart, which does not declare that."""
+    if isinstance(value, Mapping):
+        if value.get("kind") == "Secret":
+            return HIDDEN
+        own = str(value.get("name", ""))
+        return {key: _without_keys(each, own if key == "value" else key) for key, each in value.items()}
+    if isinstance(value, list):
+        return [_without_keys(each, name) for each in value]
+    is_key = isinstance(value, str) and (len(value) >= _SHORTEST_KEY or _seems_password(name, value))
+    return HIDDEN if is_key else value
 
 
 def find(document: object, path: tuple[str, ...] = ()) -> Iterator[tuple[str, str]]:

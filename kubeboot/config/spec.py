@@ -6,6 +6,7 @@ Field names follow kubeadm's v1beta4 where the meaning is the same. Unknown fiel
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 
 from pydantic import (
@@ -513,11 +514,15 @@ class Certificates(Model):
 
 
 @dataclasses.dataclass(frozen=True)
-class _Notation:
+class Notation:
     """Details of how a configuration was written, which are ignored when two configurations are compared."""
 
     minor_only: bool = dataclasses.field(default=False, compare=False)
     removed: tuple[tuple[str | int, ...], ...] = dataclasses.field(default=(), compare=False)
+    placeholders: Mapping[tuple[str | int, ...], Any] = dataclasses.field(default_factory=dict, compare=False)
+    """The settings that were taken out because they have `***` in place of a secret."""
+    beside: frozenset[tuple[str | int, ...]] = dataclasses.field(default=frozenset(), compare=False)
+    """The paths that only flags, variables and files without `complete: true` set."""
 
 
 class ClusterSpec(Model):
@@ -526,6 +531,7 @@ class ClusterSpec(Model):
     cluster_id: Annotated[str, Field(pattern=r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$")] | None = Field(
         default=None, alias="clusterID"
     )
+    complete: bool = False
     cluster_name: str = "kubernetes"
     kubernetes_version: str = DEFAULT_VERSION
     control_plane_endpoint: str | None = None
@@ -562,12 +568,23 @@ class ClusterSpec(Model):
     hosts: tuple[HostEntry, ...] = ()
     hooks: Hooks = Hooks()
 
-    _notation: _Notation = PrivateAttr(default=_Notation())
+    _notation: Notation = PrivateAttr(default=Notation())
 
     @field_validator("hosts")
     @classmethod
     def _with_ssh_defaults(cls, hosts: tuple[HostEntry, ...], info: ValidationInfo) -> tuple[HostEntry, ...]:
         return tuple(map(info.data.get("ssh", SshDefaults()).apply, hosts))
+
+    @property
+    def notation(self) -> Notation:
+        """Return how the configuration was written."""
+        return self._notation
+
+    def written_with(self, notation: Notation, **changes: Any) -> ClusterSpec:  # noqa: ANN401 - its fields
+        """Return the spec as if it had been written in this way."""
+        copy = self.model_copy()
+        copy._notation = dataclasses.replace(notation, **changes)
+        return copy
 
     @property
     def leaves_patch_open(self) -> bool:
@@ -576,9 +593,7 @@ class ClusterSpec(Model):
 
     def naming_minor_only(self) -> ClusterSpec:
         """Return the spec as if its Kubernetes version had been written without the patch number."""
-        copy = self.model_copy()
-        copy._notation = dataclasses.replace(self._notation, minor_only=True)
-        return copy
+        return self.written_with(self._notation, minor_only=True)
 
     @property
     def runs_policy_enforcer(self) -> bool:
@@ -592,9 +607,7 @@ class ClusterSpec(Model):
 
     def removing(self, paths: tuple[tuple[str | int, ...], ...]) -> ClusterSpec:
         """Return the spec as if it had been written with `null` at exactly these paths."""
-        copy = self.model_copy()
-        copy._notation = dataclasses.replace(self._notation, removed=paths)
-        return copy
+        return self.written_with(self._notation, removed=paths)
 
     @property
     def component_sections(self) -> tuple[tuple[str, Component], ...]:

@@ -11,12 +11,14 @@ from collections.abc import Collection, Mapping, Sequence
 
 from kubeboot.components.kubelet.config import may_register
 from kubeboot.config import (
+    complete,
     destinations,
     endpoint,
     existing_cluster,
     new_cluster,
     node_cidrs,
     own_address,
+    placeholders,
     removals,
 )
 from kubeboot.config.etcd_access import with_local_etcd
@@ -76,6 +78,7 @@ class ExistingCluster:
 def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> ClusterSpec:
     """Return the settings that the cluster will have. Raise ConfigInvalid if they are not allowed."""
     if isinstance(cluster, NoCluster):
+        placeholders.require_none(request.spec)
         existing_cluster.require_no_default_conflicts(request.default_conflicts)
         new_cluster.require_version(request.spec, has_ca=cluster.has_ca)
         destinations.require_recipients(request.spec, request.spec if cluster.has_keys else None)
@@ -83,6 +86,9 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
     stored = with_current_endpoint(cluster.staged or cluster.spec, cluster.moved)
     spec = existing_cluster.apply_changes(stored, request.spec, may_recreate=cluster.may_recreate)
     if request.changes_cluster:
+        if request.spec.notation.placeholders:
+            known = complete.shown(stored.model_copy(update={"node": cluster.node_options or stored.node}))
+            placeholders.require_stored(request.spec, known, has_addons=bool(cluster.nodes))
         spec = _with_endpoint(spec, _choose_endpoint(request, stored, spec, cluster.nodes))
     else:
         spec = _with_stored_delivery(existing_cluster.joining_spec(stored, request.spec), stored)

@@ -36,7 +36,8 @@ def machine_spec(spec: ClusterSpec, machine: Machine) -> ClusterSpec:
     own["labels"] = {name: value for name, value in labels.items() if name not in machine.removed_labels}
     node = spec.node.model_copy(update=own)
     removed = (("node", "labels", name) for name in machine.removed_labels)
-    return spec.model_copy(update={"node": node}).removing((*spec.removed, *removed))
+    dropped = (("node", *path[2:]) for path in spec.removed if path[:2] == ("hosts", machine.name))
+    return spec.model_copy(update={"node": node}).removing((*spec.removed, *removed, *dropped))
 
 
 def with_requested_spec(

@@ -1,5 +1,6 @@
 apiVersion: kubeboot.io/v1alpha1
 kind: Cluster
+complete: false
 clusterName: kubernetes
 kubernetesVersion: v1.37.3
 profile: default

@@ -17,6 +17,7 @@ PLANTED = {
         "delivery": "bundle",
     },
     "hooks": dict.fromkeys(Hooks.model_fields, "/planted.yml"),
+    "complete": True,
     "ssh": {"options": {"ProxyCommand": "planted"}},
     "hosts": [{"name": "planted", "role": "control-plane"}],
     "node": {"name": "planted"},

@@ -25,6 +25,7 @@ NEW = settings.resolve_cluster(
 NOT_STORED = (
     "clusterID",
     "ssh",
+    "complete",
     "hosts",
     "hooks.",
     "artifacts.",

@@ -13,7 +13,7 @@ from kubeboot import errors, render
 from kubeboot.actions.cloud_init.credentials import Credentials
 from kubeboot.components.network import metadata_block
 from kubeboot.components.node import first_boot
-from kubeboot.config import endpoint, removals, schema, versions
+from kubeboot.config import endpoint, placeholders, removals, schema, versions
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.host import distributions
@@ -23,7 +23,7 @@ from kubeboot.pki import addresses
 MAX_BYTES = 16_000
 """EC2 accepts 16 KB of user data."""
 _JOIN_FIELDS = ("apiVersion", "kind", "artifacts", "openFirewall")
-_FLEET_FIELDS = ("ssh", "hosts", "hooks", "clusterID")
+_FLEET_FIELDS = ("ssh", "hosts", "hooks", "clusterID", "complete")
 _SHARED_NODE_FIELDS = ("criSocket", "kubeletExtraArgs")
 
 
@@ -98,6 +98,7 @@ def _first_api_server(spec: ClusterSpec) -> str:
 
 
 def _init_settings(spec: ClusterSpec) -> dict[str, Any]:
+    placeholders.require_none(spec)
     document = removals.insert(schema.to_document(spec), spec.removed)
     if spec.leaves_patch_open and "kubernetesVersion" in document:  # the machines' bundle decides
         document["kubernetesVersion"] = versions.minor_of(spec.kubernetes_version)

@@ -43,6 +43,8 @@ class StoredFleet:
     """Host keys that other workstations verified, by the machines' names in known-hosts files."""
     origin: Facts
     """The facts of the control plane from which all this was read."""
+    spec: ClusterSpec
+    """The settings, with the addons and the section `node`."""
     is_restored: bool = False
     left_out: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """A sentence about each member that the inventory lacks, by its name."""
@@ -50,7 +52,11 @@ class StoredFleet:
 
 def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
     """Read the stored fleet as root from [USER@]HOST[:PORT]. Raise Unreachable if not a control plane."""
-    machine = machine_at(where)
+    return fetch_from(machine_at(where), where, opener)
+
+
+def fetch_from(machine: Machine, where: str, opener: login.OpenHost) -> StoredFleet:
+    """Like `fetch`, for a machine with its login. `where` names it in messages."""
     with connect.connect_all((machine,), lambda event: None, opener) as connected:
         if connected.failures:
             raise connected.failures[machine.name]
@@ -67,11 +73,12 @@ def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
         read_ahead.start(api)
         spec, stored = _without_local_files(cluster.cluster_spec(api)), record.read_record(api)
         listed = _read_machines(api, spec, origin, opener)
+        whole = spec.model_copy(update={"node": record.read_node_options(api)})
         is_restored = host.stat(identity.RESTORED) is not None
     has_etcd_machines = any(machine.role == "etcd" for machine in listed.machines)
     settings = {**_settings(spec, has_etcd_machines=has_etcd_machines), "node": stored.node}
     inventory, keys = _inventory(where, listed, settings), host_keys.keys_by_host(stored.host_keys)
-    return StoredFleet(inventory, stored.catalogs, keys, origin.facts, is_restored, listed.left_out)
+    return StoredFleet(inventory, stored.catalogs, keys, origin.facts, whole, is_restored, listed.left_out)
 
 
 def confirm(stored: StoredFleet, opener: login.OpenHost, *, with_workers: bool) -> StoredFleet:

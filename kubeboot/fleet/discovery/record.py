@@ -88,15 +88,14 @@ def secret(
     keys = {
         m.name: host_keys.merge(stored_keys.get(m.name, ()), verified_keys.get(m.name, ())) for m in machines
     }
+    # Each machine records its own runtime, and one that joins later may have another.
+    shared = node.model_dump(exclude_defaults=True).keys() - {"cri_socket"}
     data = {
         **{key: text for key, text in stored.items() if key.startswith(CATALOG_PREFIX)},
         **dict(_changed_catalogs(stored, catalogs)),
         MACHINES_KEY: encode(machines),
         HOST_KEYS_KEY: to_field({name: lines for name, lines in keys.items() if lines}),
-        # Each machine records its own runtime, and one that joins later may have another.
-        NODE_KEY: to_field(
-            node.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude={"cri_socket"})
-        ),
+        NODE_KEY: to_field(node.model_dump(mode="json", by_alias=True, exclude_unset=True, include=shared)),
     }
     return {
         "apiVersion": "v1",

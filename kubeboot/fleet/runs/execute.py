@@ -7,6 +7,7 @@ import dataclasses
 import os
 import threading
 import time
+from collections.abc import Callable
 
 from kubeboot import errors, unknown
 from kubeboot.actions.machine.run_plan import dry_run_in_batches, publish_progress, without_frame
@@ -104,6 +105,8 @@ class TaskRunner:
     stop: threading.Event
     locks: Locks | None = None
     """None if the caller has locked the machines, or changes nothing."""
+    before_task: Callable[[], None] = lambda: None
+    """Called before each task, once its machine is locked. If it raises, the task fails."""
 
     def turn(self, machine: ConnectedMachine) -> contextlib.AbstractContextManager[None]:
         """Keep the machine locked and connected within the block. Raise Occupied if another run has it."""
@@ -114,6 +117,7 @@ class TaskRunner:
         with contextlib.ExitStack() as turn:
             try:
                 turn.enter_context(self.turn(task.machine))
+                self.before_task()
             except errors.KubebootError as error:
                 return failure(task.name, error)
             return self._run_locked(task, stage)

@@ -28,7 +28,8 @@ from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import etcd, server_repairs
+from kubeboot.fleet.runs import etcd, lacking_settings, server_repairs
+from kubeboot.fleet.runs.complete_file import CompleteFile
 from kubeboot.fleet.runs.disruptions import Disruptions
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
@@ -84,6 +85,10 @@ class FleetRun:
     """What the control planes and etcd machines held when the run began."""
     revival: Revival | None = None
     """Set if machines must be started again before the cluster can be updated. `cluster` is then None."""
+    requested: ClusterSpec = dataclasses.field(default_factory=ClusterSpec)
+    """`given_spec` with what the inventory implies, and with `null` for what a complete file has dropped."""
+    complete_file: CompleteFile | None = None
+    """Set if `up` or `plan` has a complete file."""
 
     def __post_init__(self) -> None:
         self.results = MachineResults(self.runner.emit)
@@ -142,6 +147,21 @@ class FleetRun:
         leaving = {self.members.of_stored.get(machine.name) for machine in self.departed}
         return tuple(member for member in missing if member not in leaving)
 
+    @functools.cached_property
+    def lacking_settings(self) -> tuple[str, ...]:
+        """The dotted names of the settings that the cluster keeps although the configuration lacks them."""
+        if self.cluster is None:
+            return ()
+        return lacking_settings.find(
+            self.requested, self.options.inventory, self.options.spec, self.cluster, self.members
+        )
+
+    def report_settings(self) -> None:
+        """Tell the user of `plan` how the configuration and the cluster differ apart from the steps."""
+        lacking_settings.report(self.lacking_settings, self.runner.emit)
+        if self.complete_file:
+            self.complete_file.preview(self.runner.emit)
+
     def report_left_out(self) -> None:
         """Name the members that this run does not work on."""
         left_out.report(self.left_out, self.options.inventory, self.runner.emit)
@@ -192,6 +212,9 @@ class FleetRun:
         )
         if self.cluster is not None and any(host.state != "drift" and host.changed for host in result.hosts):
             kubeboot_version.record(self.cluster.api)
+        if self.complete_file and self.purpose is UP and not (result.failed or self.runner.stop.is_set()):
+            is_everywhere = not (self.options.limit or self.options.skip)
+            self.complete_file.finish(self.factory.spec, self.lead, is_everywhere=is_everywhere)
         self.runner.emit(run_finished(result, interrupted=self.runner.stop.is_set()))
         return result
 

@@ -24,11 +24,11 @@ from kubeboot.fleet.discovery import (
 )
 from kubeboot.fleet.discovery.discover import Discovery
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.fleet.runs import key_guard, run_settings
+from kubeboot.fleet.runs import complete_file, key_guard, run_settings
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.hooks import Hooks
-from kubeboot.fleet.runs.purpose import ROTATION, UP, Purpose
+from kubeboot.fleet.runs.purpose import PLAN, ROTATION, UP, Purpose
 from kubeboot.fleet.runs.request import Request, without_user_managed_etcd
 from kubeboot.fleet.runs.run import FleetRun, Revival
 from kubeboot.fleet.runs.tasks import TaskFactory
@@ -110,10 +110,19 @@ def start_run(examined: Examined, *, dry_run: bool = False) -> FleetRun:
     if examined.is_down:
         discover.require_no_settings(found.lead)
     given, emit = request.given.spec, examined.runner.emit
-    spec = run_settings.resolve(request.options, given, found, emit, has_stages=purpose.changes_settings)
+    file = complete_file.read(request.options, found) if purpose.changes_settings else None
+    options = dataclasses.replace(request.options, spec=file.spec) if file else request.options
+    spec = run_settings.resolve(options, given, found, emit, has_stages=purpose.changes_settings)
     if purpose.changes_settings:
         spec = _complete_settings(examined, spec, dry_run=dry_run)
-    return _assemble(examined, spec, given, None, dry_run=dry_run)
+    run = _assemble(examined, spec, given, None, dry_run=dry_run)
+    run.requested, run.complete_file = options.spec, file
+    if file:
+        run.factory = dataclasses.replace(run.factory, declared=file.paths)
+        run.runner = dataclasses.replace(run.runner, before_task=file.record)
+    if purpose is PLAN:
+        run.report_settings()
+    return run
 
 
 def start_revival(examined: Examined, *, dry_run: bool = False) -> FleetRun:
@@ -124,7 +133,8 @@ def start_revival(examined: Examined, *, dry_run: bool = False) -> FleetRun:
     if serving or examined.refusal:
         wanted, given = revival_plan.with_stored_settings(options.spec), ClusterSpec()
     else:
-        wanted = revival_plan.without_staged_settings(options.spec)
+        file = complete_file.read(options, found)
+        wanted = revival_plan.without_staged_settings(file.spec if file else options.spec)
     spec = run_settings.resolve(dataclasses.replace(options, spec=wanted), given, found, emit)
     stored = serving.facts.spec if serving else revival.spec
     readable_passwords.check(spec, stored, options.ignore_preflight, emit, dry=dry_run)

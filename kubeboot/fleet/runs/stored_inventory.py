@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 from kubeboot.actions.machine import affiliation
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.discovery import members as cluster_members
@@ -11,14 +13,26 @@ from kubeboot.fleet.discovery import (
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.members import Members
 from kubeboot.fleet.runs import execute, last_task
+from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.results import GOOD
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 
 
 def preview_inventory(run: FleetRun, cluster: Cluster) -> execute.Preview:
-    """Return what would change in the inventory that the cluster stores."""
-    return execute.preview_alone(_record_task(run, cluster, run.members))
+    """Return what would change in the inventory that the cluster stores.
+
+    With a complete file, `plan` does not count that. A printed file cannot repeat every detail of an Ansible
+    inventory, and a cluster that `init` has created stores none.
+    """
+    preview = execute.preview_alone(_record_task(run, cluster, run.members))
+    others = tuple(
+        step for step in preview.steps if not step.step.startswith("fleet/") or step.state != "drift"
+    )
+    if run.purpose is not PLAN or not run.complete_file or others == preview.steps:
+        return preview
+    run.runner.emit(Notice("info", "`up` would store the file's list of machines in the cluster"))
+    return dataclasses.replace(preview, steps=others)
 
 
 def save_inventory(run: FleetRun, cluster: Cluster) -> None:

@@ -10,7 +10,7 @@ from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import endpoint_network, existing_settings, preflight
-from kubeboot.components.cluster import identity
+from kubeboot.components.cluster import complete_record, identity
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import etcd_access, existing_cluster
@@ -119,12 +119,16 @@ class TaskFactory:
     """Whether the user has named the machines. Otherwise they have reported their names themselves."""
     renewed_files: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
     """The successors of shared files, which all control planes get."""
+    declared: frozenset[tuple[str, ...]] | None = None
+    """The settings of complete files, which a new cluster records."""
 
     def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
         """Create a cluster on its first control plane. `client_files`: for dedicated etcd machines."""
         spec, node = self._settings(machine, None)
         plan = up.plan_first_control_plane(spec, node, self.sources.source_for(machine), client_files)
         plan = self._complete(machine, spec, node, plan, (*BEFORE, "before_init"), ("after_init", *AFTER))
+        if self.declared is not None:
+            plan = complete_record.add_to(plan, node.name, self.declared)
         access = _own_member(machine)
         if access is not None:
             plan = init_plan.with_member(plan, node)

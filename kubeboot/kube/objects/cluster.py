@@ -29,7 +29,7 @@ NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
 IDENTITY_ANNOTATION = "kubeboot.io/cluster-id"
 DROPPED_DOMAINS_ANNOTATION = "kubeboot.io/dropped-search-domains"
 """On ConfigMap kubelet-config. It is no setting, because an earlier release refuses unknown settings."""
-_NEVER_READ = ("apiVersion", "kind", "clusterID", "node", "ssh", "hosts", "hooks", "addons")
+_NEVER_READ = ("apiVersion", "kind", "clusterID", "complete", "node", "ssh", "hosts", "hooks", "addons")
 _PARTLY_READ: Mapping[str, Callable[[str, object], bool]] = {
     "artifacts": lambda key, value: (
         key in ("imageRepository", "versions") or (key, value) == ("delivery", "auto")

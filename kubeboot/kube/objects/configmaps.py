@@ -31,6 +31,7 @@ SETTINGS_KEYS = {KUBEADM: KUBEADM_KEY, KUBEBOOT: KUBEBOOT_KEY}
 _HASH_ANNOTATION = "kubeadm.kubernetes.io/component-config.hash"
 _STORED_ELSEWHERE: Mapping[str, Any] = {
     "cluster_id": True,
+    "complete": True,
     "node": True,
     "ssh": True,
     "hosts": True,

@@ -33,7 +33,7 @@ NO_PROTECTION = (
 )  # fmt: skip
 NOT_STORED = (
     "node", "hosts", "hooks", "artifacts", "audit.policyFile", "admission.configFile", "patches.directory",
-    "clusterID", "ssh",
+    "clusterID", "complete", "ssh",
 )  # fmt: skip
 
 
