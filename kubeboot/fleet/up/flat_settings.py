@@ -115,7 +115,7 @@ def _flatten(document: Mapping[str, Any], spec: ClusterSpec) -> dict[str, Value]
         else:
             yield name, Value(_text(shown), _text(exact))
 
-    return dict(walk("", document, secret_settings.hide(document)))
+    return dict(walk("", document, secret_settings.without_secrets(document, spec)))
 
 
 def _public(value: object) -> Value:

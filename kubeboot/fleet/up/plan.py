@@ -189,6 +189,7 @@ class _Findings:
             cluster_id=cluster.known.id if cluster else None,
             before=flat_settings.stored(cluster, compared.members) if cluster else {},
             after=flat_settings.resulting(compared, spec),
+            lacking=compared.lacking_settings,
             disruptions=tuple(sorted(dict.fromkeys(self.disruptions), key=lambda d: order.index(d.action))),
             steps=tuple(self._steps),
         )
