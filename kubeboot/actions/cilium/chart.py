@@ -95,10 +95,11 @@ def _to_files(addon: Addon, rendering: Rendering, notes: Notes, *, is_secret: bo
         cilium.VERSION: cilium.OPTIONS[cilium.VERSION].model_copy(update={"default": rendering.version}),
         cilium.VALUES: cilium.OPTIONS[cilium.VALUES].model_copy(update={"secret": is_secret}),
     }
+    question = addon.description.question
     description = addon.description.model_copy(
         update={
             "options": options,
-            "question": addon.description.question.model_copy(update={"seconds": _START_SECONDS}),
+            "question": question and question.model_copy(update={"seconds": _START_SECONDS}),
             "rendering": rendering,
         }
     )
