@@ -13,6 +13,7 @@ from kubeboot.actions.setup import endpoint_network, existing_settings, prefligh
 from kubeboot.components.cluster import complete_record, identity
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.components.optional_addons import consent
 from kubeboot.config import etcd_access, existing_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
@@ -119,6 +120,8 @@ class TaskFactory:
     """Whether the user has named the machines. Otherwise they have reported their names themselves."""
     renewed_files: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
     """The successors of shared files, which all control planes get."""
+    deletions: frozenset[str] = frozenset()
+    """The API objects whose deletion has the consent that it needs."""
     declared: frozenset[tuple[str, ...]] | None = None
     """The settings of complete files, which a new cluster records."""
 
@@ -225,6 +228,7 @@ class TaskFactory:
     ) -> Plan:
         """Return the plan with the cluster ID, migrations, bundle and playbooks, without skipped phases."""
         plan = identity.add_to(plan.without(self.skip), node.name, self.cluster_id)
+        plan = consent.add_to(plan, self.deletions)
         if self.migrates:
             plan = migrations.add_to(
                 plan, migrations.Machine(machine.view(), spec, node), self.cluster_format

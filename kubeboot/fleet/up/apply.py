@@ -32,6 +32,7 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.start import Examined, examine, start_revival, start_run
 from kubeboot.fleet.up import (
     address_checks,
+    deletions,
     flat_settings,
     moved_members,
     plan,
@@ -137,11 +138,13 @@ def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:
     confirmed = removal_consent.Confirmed((), ())
     if run.cluster:
         confirmed = removal_consent.confirm(run, run.cluster)
+        deletions.confirm(run, run.cluster)
     if ipv6.is_wanted(run) or network_switch.is_wanted(run):
         if not (add_ipv6.add(run) if ipv6.is_wanted(run) else network_switch.switch(run)):
             return run
         earlier, run = run, read()
         run.removal_results = earlier.removal_results
+        run.factory = dataclasses.replace(run.factory, deletions=earlier.factory.deletions)
         _continued(run, earlier.results.in_order(each.name for each in earlier.machines)).drop_failed()
         run.discover_etcd()
     with locking(run) as locks:
