@@ -75,6 +75,7 @@ _WITHOUT_SECRETS = _paths(
         "ssh": "user jump",
         "hosts": "name address criSocket ssh.host ssh.user ssh.jump ssh.local",
         "hooks": "before_host after_host before_init after_init before_reset",
+        "hooks.before_host hooks.after_host": "playbook inputs env",
     }
 )
 """Addons declare their own secrets, which `actions/support/declared_secrets.py` hides."""

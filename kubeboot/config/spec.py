@@ -6,7 +6,7 @@ Field names follow kubeadm's v1beta4 where the meaning is the same. Unknown fiel
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Annotated, Any, Literal
 
 from pydantic import (
@@ -16,6 +16,7 @@ from pydantic import (
     Field,
     PrivateAttr,
     ValidationInfo,
+    WrapSerializer,
     field_validator,
 )
 from pydantic.alias_generators import to_camel
@@ -286,6 +287,29 @@ class HostEntry(Model):
         return NodeOptions(**{name: getattr(self, name) for name in shared})
 
 
+class Hook(Model):
+    """A playbook that also runs again when one of its further inputs changes."""
+
+    playbook: Annotated[str, Field(min_length=1)]
+    inputs: tuple[Annotated[str, Field(min_length=1)], ...] = ()
+    env: tuple[str, ...] = ()
+
+
+def _as_hook(value: object) -> object:
+    return ({"playbook": value} if value else None) if isinstance(value, str) else value
+
+
+def _as_written(hook: Hook | None, serialize: Callable[[Hook | None], object]) -> object:
+    return hook.playbook if hook and not (hook.inputs or hook.env) else serialize(hook)
+
+
+HookOrPath = Annotated[
+    Hook | None,
+    BeforeValidator(_as_hook, json_schema_input_type=str | Hook | None),
+    WrapSerializer(_as_written),
+]
+
+
 class Hooks(BaseModel):
     """Paths of playbooks that `kubeboot up` runs once on each machine, before and after all other changes.
 
@@ -295,11 +319,16 @@ class Hooks(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
-    before_host: str | None = None
-    after_host: str | None = None
+    before_host: HookOrPath = None
+    after_host: HookOrPath = None
     before_init: str | None = None
     after_init: str | None = None
     before_reset: str | None = None
+
+    @property
+    def configured(self) -> dict[str, Hook]:
+        """The hooks that have a playbook, by their names."""
+        return {name: Hook(playbook=each) if isinstance(each, str) else each for name, each in self if each}
 
 
 API_VERSION = "kubeboot.io/v1alpha1"

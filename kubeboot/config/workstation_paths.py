@@ -29,11 +29,12 @@ _INCLUDED = _fields("audit.policyFile admission.configFile patches.directory add
 _ARTIFACTS = _fields(
     "bundle bundleKeyFile directory caFile credentialsFile lockFile cacheDir", ("artifacts.",)
 )
-_HOOKS = _fields("hooks.*")
+_HOOKS = _fields("hooks.* hooks.*.playbook")
+_HOOK_INPUTS = _fields("hooks.*.inputs.*")
 _KEYS = _fields("keyFile", _SSH)
 _SSH_FILES = _fields("options.IdentityFile options.CertificateFile options.RevokedHostKeys", _SSH)
 _SSH_LISTS = _fields("options.UserKnownHostsFile options.GlobalKnownHostsFile", _SSH)
-ALL = (*_INCLUDED, *_ARTIFACTS, *_HOOKS, *_KEYS, *_SSH_FILES, *_SSH_LISTS)
+ALL = (*_INCLUDED, *_ARTIFACTS, *_HOOKS, *_HOOK_INPUTS, *_KEYS, *_SSH_FILES, *_SSH_LISTS)
 
 
 def _is_in(path: FieldPath, fields: Fields) -> bool:

@@ -26,7 +26,7 @@ class MachineHook(Step):
     playbook: str
     hook: str
     """The name of the hook, such as `before_host`."""
-    digest: str
+    digest: str = dataclasses.field(repr=False)
     run_playbook: Play = dataclasses.field(repr=False, compare=False)
 
     def check(self, view: View, values: Values) -> Check:

@@ -15,8 +15,9 @@ def leaves() -> tuple[str, ...]:
 
     def walk(shape: Any, path: tuple[str, ...]) -> Iterator[str]:
         shape = schema["$defs"][shape["$ref"].rpartition("/")[2]] if "$ref" in shape else shape
-        if inner := shape.get("items") or next(iter(shape.get("anyOf", ())), None):
-            yield from walk(inner, path)
+        if "items" in shape or "anyOf" in shape:
+            for inner in shape.get("anyOf") or (shape["items"],):
+                yield from () if inner.get("type") == "null" else walk(inner, path)
         elif "properties" in shape:
             for name, field in shape["properties"].items():
                 yield from walk(field, (*path, name))

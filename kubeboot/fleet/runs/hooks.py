@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import hashlib
 import itertools
 import json
 import os
@@ -16,19 +15,21 @@ import shlex
 import stat
 import tempfile
 import threading
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, timeouts, user_files
 from kubeboot.config import yaml_mistakes
 from kubeboot.config.problems import ConfigProblems
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.secret_settings import HIDDEN
+from kubeboot.config.spec import ClusterSpec, Hook
 from kubeboot.engine.events import Emit, State, StepFinished, StepStarted
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connected import ConnectedMachine
+from kubeboot.fleet.runs import hook_inputs
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.inventory import ansible, ansible_programs, ansible_values, kubespray_groups
 from kubeboot.inventory.model import Inventory, Machine
@@ -42,6 +43,9 @@ class Hooks:
     inventory: Inventory
     emit: Emit
     playbooks: Mapping[str, Path] = dataclasses.field(default_factory=dict)
+    digests: Mapping[str, str] = dataclasses.field(default_factory=dict, repr=False)
+    secrets: tuple[str, ...] = dataclasses.field(default=(), repr=False)
+    """The values of the variables that the hooks list."""
 
     def add_to(
         self,
@@ -70,9 +74,8 @@ class Hooks:
                 requires = frozenset({_ref(step)})
 
     def _step(self, hook: str, machine: ConnectedMachine, on: str, requires: frozenset[StepRef]) -> Step:
-        playbook, step_id = self.playbooks[hook], f"hook/{hook}"
-        digest = hashlib.sha256(playbook.read_bytes()).hexdigest()
-        playbook_run = PlaybookRun(self.inventory, machine, playbook, on, step_id)
+        playbook, digest, step_id = self.playbooks[hook], self.digests[hook], f"hook/{hook}"
+        playbook_run = PlaybookRun(self.inventory, machine, playbook, on, step_id, self.secrets)
         run = functools.partial(run_playbook, playbook_run, self.emit)
         title = f"Run {playbook.name} ({hook})"
         if hook == "after_init":
@@ -103,33 +106,41 @@ def load(
     inventory: Inventory,
     emit: Emit,
     names: tuple[str, ...] = (),
+    skip: Collection[str] = (),
 ) -> Hooks:
     """Load the playbooks of these hooks, or of all. Raise ConfigInvalid if one is missing or cannot run."""
-    configured = spec.hooks.model_dump()
-    paths = {hook: path for hook, path in configured.items() if path and hook in (names or configured)}
-    if paths:
+    wanted = {
+        name: hook
+        for name, hook in spec.hooks.configured.items()
+        if name in (names or (name,)) and {"hook", f"hook/{name}"}.isdisjoint(skip)
+    }
+    if wanted:
         ansible.require_ansible("a playbook in `hooks`", "remove `hooks` from the configuration")
-    playbooks = {hook: _find_playbook(hook, path, inventory) for hook, path in paths.items()}
-    for playbook in playbooks.values():
-        if problem := yaml_mistakes.find_syntax_error(playbook.read_bytes(), str(playbook)):
-            raise ConfigProblems([problem])
-    return Hooks(inventory, emit, playbooks)
+    playbooks = {name: find_playbook(name, hook, inventory) for name, hook in wanted.items()}
+    digests = {name: hook_inputs.digest(name, hook, playbooks[name]) for name, hook in wanted.items()}
+    values = (
+        each for name, hook in wanted.items() for each in hook_inputs.read_variables(name, hook).values()
+    )
+    return Hooks(inventory, emit, playbooks, digests, tuple(values))
 
 
-def _find_playbook(hook: str, name: str, inventory: Inventory) -> Path:
-    """Find a playbook relative to the current directory, or else to the inventory."""
-    path, problem = Path(name).expanduser(), f"no such playbook: {name}"
+def find_playbook(name: str, hook: Hook, inventory: Inventory) -> Path:
+    """Find a playbook relative to the current directory, or else to the inventory, and check its syntax."""
+    path = Path(os.path.expanduser(hook.playbook))  # noqa: PTH111 - `~nobody` is no error
+    problem = f"no such playbook: {hook.playbook}"
     for candidate in itertools.filterfalse(
         user_files.is_missing, (path, Path(inventory.source).parent / path)
     ):
         try:
             if stat.S_ISREG(candidate.stat().st_mode):
+                if mistake := yaml_mistakes.find_syntax_error(candidate.read_bytes(), str(candidate)):
+                    raise ConfigProblems([mistake])
                 return candidate.absolute()
         except OSError as error:
             problem = f"{candidate} cannot be read: {error.strerror}"
             break
     raise errors.ConfigInvalid(
-        f"hooks.{hook}: {problem}",
+        f"hooks.{name}: {problem}",
         hint="specify a file relative to the current directory or to the inventory",
         reason="KB_HOOK",
     )
@@ -169,6 +180,19 @@ class PlaybookRun:
     playbook: Path
     on: str
     step: str
+    secrets: tuple[str, ...] = dataclasses.field(default=(), repr=False)
+
+    def hide(self, value: Any) -> Any:  # noqa: ANN401 - Ansible's events
+        """Return the value without the secrets, also where Ansible prints them as JSON, or line by line."""
+        if isinstance(value, Mapping):
+            return {key: self.hide(inner) for key, inner in value.items()}
+        if isinstance(value, list):
+            return list(map(self.hide, value))
+        lines = {line.strip() for secret in self.secrets for line in secret.splitlines()} - {""}
+        forms = {*lines, *(json.dumps(line)[1:-1] for line in lines)} if isinstance(value, str) else ()
+        for form in sorted(forms, key=len, reverse=True):
+            value = value.replace(form, HIDDEN)
+        return value
 
 
 @dataclasses.dataclass(frozen=True)
@@ -282,8 +306,8 @@ class AnsibleEvents:
 
     def handle(self, event: Mapping[str, Any]) -> bool:
         """Handle one Ansible event. Return False, so that ansible-runner does not write it to a file."""
-        kind, data = str(event.get("event")), event.get("event_data") or {}
-        self._output = [*self._output, *str(event.get("stdout") or "").splitlines()][-40:]
+        kind, data = str(event.get("event")), self._part.hide(event.get("event_data") or {})
+        self._output = [*self._output, *self._part.hide(str(event.get("stdout") or "")).splitlines()][-40:]
         title = f"{self._part.playbook.name}: {data.get('task') or data.get('name')}"
         if kind == "playbook_on_task_start":
             self._emit(StepStarted(self._part.step, self._part.on, title))
