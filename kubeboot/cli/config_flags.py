@@ -55,6 +55,8 @@ def load_config(
         read=reader(ctx),
     )
     loaded = loader.load(sources, purpose)
+    if loaded.problems:
+        return loaded
     for warning in loaded.warnings:
         runtime.warn(warning)
     if loaded.implies_flannel and purpose.cluster_may_exist:

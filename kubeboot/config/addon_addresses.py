@@ -22,14 +22,20 @@ def containing_range(metallb: Options, address: str) -> str | None:
 
 
 def _contains(entry: str, ip: syntax.Address) -> bool:
-    """Like MetalLB, accept spaces in a range, and host bits in CIDR notation. It rejects invalid entries."""
+    ends = parse_range(entry)
+    return ends is not None and ends[0].version == ip.version and int(ends[0]) <= int(ip) <= int(ends[1])
+
+
+def parse_range(entry: str) -> tuple[syntax.Address, syntax.Address] | None:
+    """Return the first and last address. Like MetalLB, accept spaces in a range, and host bits in a CIDR."""
     try:
         if "-" not in entry:
-            return ip in ipaddress.ip_network(entry, strict=False)
+            network = ipaddress.ip_network(entry, strict=False)
+            return network[0], network[-1]
         first, last = (ipaddress.ip_address(end.strip()) for end in entry.split("-"))
     except ValueError:
-        return False
-    return first.version == ip.version and int(first) <= int(ip) <= int(last)
+        return None
+    return (first, last) if first.version == last.version and int(first) <= int(last) else None
 
 
 def uses_node_addresses(gateway: Options) -> bool:

@@ -91,6 +91,7 @@ class Purpose:
     `include_files`: include the contents of files that the configuration refers to.
     `omits_unsupported_version`: such a Kubernetes version is left out with a warning.
     `local_artifacts`: the paths of bundles and lock files are on this machine.
+    `keeps_problems`: the problems are returned with the readable rest of the settings, instead of raised.
     """
 
     ignored_kinds: frozenset[str] = frozenset()
@@ -99,10 +100,13 @@ class Purpose:
     include_files: bool = True
     omits_unsupported_version: bool = False
     local_artifacts: bool = True
+    keeps_problems: bool = False
 
 
 INSPECT = Purpose()
-"""For commands that only read: doctor, preflight, config validate."""
+"""For commands that only read: doctor, preflight."""
+VALIDATE = Purpose(cluster_may_exist=True, keeps_problems=True)
+"""For `config validate`, which adds further problems."""
 PRINT = Purpose(include_files=False)
 """For printing the configuration as it was written."""
 MIGRATE = Purpose(include_files=False, omits_unsupported_version=True)

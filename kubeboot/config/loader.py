@@ -83,6 +83,9 @@ class LoadedConfig:
     """Whether the files allow the creation of the cluster that `clusterID` names."""
     written_paths: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The text in its file for each SSH key or playbook that was found beside that file."""
+    origins: Mapping[FieldPath, Origin] = dataclasses.field(default_factory=dict, compare=False)
+    problems: tuple[Problem, ...] = ()
+    """Empty, unless the purpose keeps them."""
 
 
 def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
@@ -108,14 +111,14 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     may_exist = joins or purpose.cluster_may_exist
     if not may_exist:  # an existing cluster keeps its parts, and only skips their phases
         merged = layers.merge(combine.disabled_parts(named.run.skip_phases), merged)
-    spec, invalid = validate(_canonical(merged.data), merged.origins)
+    spec, invalid = validate(_canonical(merged.data), merged.origins, partial=purpose.keeps_problems)
     invalid = [problem for problem in invalid if not (spec and placeholders.explain(problem, hidden))]
-    certain, _ = _split_conflicts(invalid, merged.origins)
+    certain, conflicts = _split_conflicts(invalid, merged.origins)
     problems = [*base.problems, *named.problems, *(certain if may_exist else invalid)]
-    if problems or spec is None:
+    if spec is None:
         raise ConfigProblems(problems)
-    notes, conflicts = list[str](), list[Problem]()
-    if purpose.include_files:
+    notes = list[str]()
+    if purpose.include_files and not problems:
         spec, unreadable, notes = included_files.read(spec)
         invalid = (
             []
@@ -125,8 +128,9 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         invalid = [problem for problem in invalid if not placeholders.explain(problem, hidden)]
         invalid = with_origins([*unreadable, *invalid], merged.origins)
         certain, conflicts = _split_conflicts(invalid, merged.origins)
-        if problems := certain if may_exist else invalid:
-            raise ConfigProblems(problems)
+        problems = certain if may_exist else invalid
+    if problems and not purpose.keeps_problems:
+        raise ConfigProblems(problems)
     if versions.is_minor(str(merged.data.get("kubernetesVersion"))):
         spec = spec.naming_minor_only()
     candidate = versions.candidate_warning(spec.kubernetes_version)
@@ -147,6 +151,8 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         not joins and _implies_flannel(merged, named),
         bool(state),
         written_paths=paths.written,
+        origins=merged.origins,
+        problems=tuple(problems),
     )
 
 

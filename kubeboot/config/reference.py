@@ -30,10 +30,16 @@ All fields are optional; `kubeboot config print --defaults` prints the defaults.
 3. `KUBEBOOT_*` variables
 4. `/etc/kubeboot/cluster.yaml`
 
-`kubeboot config validate FILE` reports all problems with line, field and fix, and exits with code 4. With the
-output of `kubeboot config schema`, editors complete and check the file. Unknown fields are refused. A joining
-machine gets its configuration from the cluster, and sets only `node`, `artifacts`, `patches` and `containerd`
-itself.
+`kubeboot config validate FILE` reports all problems with line, field and fix, and exits with code 4. It
+applies the checks of `up` that need only the file and the files that it names: settings, `hosts` and their
+addresses, playbooks, addons, patches, bundles and lock files. It needs no machine, network, key or secret
+variable, and runs nothing that the file names, so it does not render Cilium's chart. What only a new cluster
+would refuse, such as a host in an omitted range, is a warning, unless the file has `complete: true` and no
+`clusterID`.
+
+With the output of `kubeboot config schema`, editors complete and check the file. Unknown fields are refused.
+A joining machine gets its configuration from the cluster, and sets only `node`, `artifacts`, `patches` and
+`containerd` itself.
 
 YAML anchors and merge keys (`<<: *name`) work. So do [kubeadm's documents](kubeadm-files.md).
 
@@ -173,7 +179,7 @@ def _type(shape: Schema) -> str:
         name = shape["$ref"].rpartition("/")[2]
         return f"[{name}](#{name.lower()})"
     if "anyOf" in shape:
-        return next(_type(s) for s in shape["anyOf"] if s.get("type") != "null")
+        return " or ".join(_type(s) for s in shape["anyOf"] if s.get("type") != "null")
     if "enum" in shape:
         return ", ".join(f"`{value}`" for value in shape["enum"])
     if shape.get("type") == "array":

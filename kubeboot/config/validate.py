@@ -35,11 +35,12 @@ _OTHER_CHOICES: Mapping[FieldPath, str] = {
 
 
 def validate(
-    data: Mapping[str, Any], origins: Mapping[FieldPath, Origin]
+    data: Mapping[str, Any], origins: Mapping[FieldPath, Origin], *, partial: bool = False
 ) -> tuple[ClusterSpec | None, list[Problem]]:
     """Return the spec (None if a value has the wrong type) and all problems with their origins.
 
     Values of the wrong type are removed, and the rules check the rest, so that one run reports everything.
+    With `partial`, that rest is returned instead of None.
     """
     problems: list[Problem] = []
     broken: set[FieldPath] = set()
@@ -64,7 +65,7 @@ def validate(
             if problem.path not in around
             and not any(problem.path[:length] in broken for length in range(len(problem.path) + 1))
         ]
-        return None if broken else spec, [*problems, *with_origins(violations, origins)]
+        return None if broken and not partial else spec, [*problems, *with_origins(violations, origins)]
     return None, problems
 
 

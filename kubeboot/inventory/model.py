@@ -10,7 +10,9 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.config.node import ROLES, Role
+from kubeboot.config.problems import Problem
 from kubeboot.config.spec import ClusterSpec, HostEntry, NodeOptions
+from kubeboot.config.syntax import parse_ip
 from kubeboot.inventory.kubespray import Translated
 from kubeboot.quoting import arg
 
@@ -198,7 +200,7 @@ def parse_host_key(text: str) -> str:
 
 def require_usable(inventory: Inventory) -> Inventory:
     """Return the inventory. Raise ConfigInvalid (KB_INVENTORY) with all its problems if it is unusable."""
-    problems = tuple(_problems(inventory))
+    problems = tuple(problem.message for problem in find_problems(inventory))
     if inventory.without_role and not inventory.with_role("control_plane"):
         output = "\n".join((*problems, f"these hosts have no role: {describe_without_role(inventory)}"))
         raise inventory_error(inventory.source, "cannot be used", role_advice(inventory), output)
@@ -230,16 +232,23 @@ def raise_for_problems(source: str, problems: Sequence[str]) -> None:
         raise inventory_error(source, "cannot be used", "fix the problems listed above", "\n".join(problems))
 
 
-def _problems(inventory: Inventory) -> Iterator[str]:
-    names = [machine.name for machine in inventory.machines]
-    yield from (f"{name} is listed twice" for name in sorted({n for n in names if names.count(n) > 1}))
-    yield from (f"{machine.name}: {why}" for machine in inventory.machines for why in unsafe_values(machine))
-    addresses = [m.address for m in inventory.machines if m.address]
-    for address in sorted({a for a in addresses if addresses.count(a) > 1}):
-        same = ", ".join(m.name for m in inventory.machines if m.address == address)
-        yield f"{same} have the same address, {address}"
+def find_problems(inventory: Inventory) -> Iterator[Problem]:
+    """Yield the problems that make an inventory unusable, with their paths in `hosts`."""
+    names: dict[str, int] = {}
+    addresses: dict[object, list[int]] = {}
+    for number, machine in enumerate(inventory.machines):
+        if names.setdefault(machine.name, number) != number:
+            yield Problem(("hosts", number, "name"), f"{machine.name} is listed twice")
+        yield from (Problem(("hosts", number), f"{machine.name}: {why}") for why in unsafe_values(machine))
+        if machine.address:
+            addresses.setdefault(parse_ip(machine.address) or machine.address, []).append(number)
+    for address, numbers in addresses.items():
+        if numbers[1:]:
+            same = ", ".join(inventory.machines[number].name for number in numbers)
+            yield Problem(("hosts", numbers[1], "address"), f"{same} have the same address, {address}")
     if not inventory.with_role("control_plane"):
-        yield "no control plane: the group kube_control_plane is empty, or no host has `role: control-plane`"
+        why = "the group kube_control_plane is empty, or no host has `role: control-plane`"
+        yield Problem(("hosts",), f"no control plane: {why}")
 
 
 def unsafe_values(machine: Machine) -> Iterator[str]:
@@ -303,15 +312,27 @@ def is_line(text: str) -> bool:
 
 
 def from_cluster_file(spec: ClusterSpec, source: str, written: Mapping[str, str] | None = None) -> Inventory:
-    """Return the inventory in the Cluster file. Each role becomes a group."""
-    try:
-        machines = tuple(from_host(entry, written or {}) for entry in spec.hosts)
-    except ValueError as error:
-        raise inventory_error(source, "cannot be used", "fix the problem shown above", str(error)) from None
+    """Return the inventory in the Cluster file. Raise ConfigInvalid (KB_INVENTORY) if it is unusable."""
+    inventory, problems = read_hosts(spec, source, written or {})
+    raise_for_problems(source, tuple(problem.message for problem in problems))
+    return inventory
+
+
+def read_hosts(spec: ClusterSpec, source: str, written: Mapping[str, str]) -> tuple[Inventory, list[Problem]]:
+    """Return the inventory in the Cluster file, and its problems. Each role becomes a group."""
+    machines, problems = list[Machine](), list[Problem]()
+    for number, entry in enumerate(spec.hosts):
+        try:
+            machines.append(from_host(entry, written))
+        except ValueError as error:
+            problems.append(Problem(("hosts", number, "ssh", "hostKey"), str(error)))
+            ssh = entry.ssh.model_copy(update={"host_key": None})
+            machines.append(from_host(entry.model_copy(update={"ssh": ssh}), written))
     groups = {GROUPS[role]: tuple(m.name for m in machines if role in m.roles) for role in ROLES.values()}
     groups = {group: names for group, names in groups.items() if names}
     defaults = Access(key_file=spec.ssh.key_file, options=tuple(spec.ssh.options.items()))
-    return require_usable(Inventory(source, machines, groups, defaults=defaults))
+    inventory = Inventory(source, tuple(machines), groups, defaults=defaults)
+    return inventory, [*problems, *find_problems(inventory)]
 
 
 def from_host(entry: HostEntry, written: Mapping[str, str]) -> Machine:

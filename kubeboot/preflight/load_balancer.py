@@ -7,6 +7,8 @@ import socket
 from collections.abc import Iterable
 
 from kubeboot.config import endpoint
+from kubeboot.config.node import Role
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Check, Finding, Level, PreflightContext, on_member
 from kubeboot.quoting import arg
@@ -74,8 +76,13 @@ def virtual_place(context: PreflightContext) -> Iterable[Finding]:
             "set loadBalancer.virtualIP.address to an address in that network, or choose another address of "
             "this machine with --apiserver-advertise-address",
         )
-    settings = context.spec.load_balancer.virtual_ip
-    if settings and settings.peers and own not in settings.peers:
+    yield from missing_peer(context.spec, context.node.role, own)
+
+
+def missing_peer(spec: ClusterSpec, role: Role, own: str) -> Iterable[Finding]:
+    """Report the address of a machine that runs keepalived, if the unicast peers lack it."""
+    settings = spec.load_balancer.virtual_ip
+    if settings and settings.peers and own not in settings.peers and endpoint.runs_keepalived(spec, role):
         yield Finding(
             "VirtualIPPeers",
             f"{own} is not in loadBalancer.virtualIP.peers ({', '.join(settings.peers)}), so this machine "

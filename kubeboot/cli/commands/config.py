@@ -119,9 +119,13 @@ def _print_document(runtime: Runtime, document: dict[str, Any]) -> None:
 def validate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...]) -> int:
     """Print which files are valid. The exit code is 4 if any file is invalid."""
     from kubeboot.cli.output import command_output
+    from kubeboot.fleet import file_checks
 
-    loaded = config_flags.load_config(ctx, (*config, *files))
-    data = {"valid": True, "sources": list(loaded.sources), "warnings": list(loaded.warnings)}
+    loaded = config_flags.load_config(ctx, (*config, *files), layers.VALIDATE)
+    doubts = [f"a new cluster would refuse this: {problem}" for problem in file_checks.check(loaded)]
+    for text in doubts:
+        current_runtime(ctx).warn(text)
+    data = {"valid": True, "sources": list(loaded.sources), "warnings": [*loaded.warnings, *doubts]}
     text = (
         f"{', '.join(loaded.sources)}: valid" if loaded.sources else "no file given; the defaults are valid"
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kubeboot.config import addons, endpoint, syntax
-from kubeboot.config.addon_addresses import GATEWAY, GATEWAY_PORTS, uses_node_addresses
+from kubeboot.config.addon_addresses import GATEWAY, GATEWAY_PORTS, METALLB, parse_range, uses_node_addresses
 from kubeboot.config.addon_stores import ALLOWED, STORES
 from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.problems import Problem, did_you_mean
@@ -86,6 +86,14 @@ def _public_addresses(spec: ClusterSpec) -> Iterator[Problem]:
             yield Problem(path, f"`{text}` would take the port of controlPlaneEndpoint away from the API")
 
 
+def _pool(spec: ClusterSpec) -> Iterator[Problem]:
+    given = spec.addons[METALLB].get("addresses") if addons.is_enabled(spec, METALLB) else None
+    for text in map(str, given if isinstance(given, list) else ()):
+        if parse_range(text) is None:
+            fix = "write it like 10.0.0.200-10.0.0.220 or 10.0.0.192/28"
+            yield Problem(("addons", METALLB, "addresses"), f"`{text}` is not a range of addresses", fix)
+
+
 def _stores(spec: ClusterSpec) -> Iterator[Problem]:
     for name in (each for each in STORES if addons.is_enabled(spec, each)):
         given = spec.addons[name]
@@ -101,4 +109,4 @@ def _issuer_names(spec: ClusterSpec) -> Iterator[Problem]:
             yield Problem(("addons", "cert-manager", "names"), f"`{name}` must be a string")
 
 
-ADDON_RULES = (_templates, _enabled, _node_addresses, _public_addresses, _stores, _issuer_names)
+ADDON_RULES = (_templates, _enabled, _node_addresses, _public_addresses, _pool, _stores, _issuer_names)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from kubeboot.config import cri, node_cidrs, syntax
 from kubeboot.config.problems import FieldPath, Problem
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.spec import ClusterSpec, Taint
 
 KUBELET_LABELS = frozenset(
     {
@@ -38,9 +38,12 @@ def _suggest_name(name: str) -> str | None:
 
 
 def _address(spec: ClusterSpec) -> Iterator[Problem]:
-    text, path = spec.node.advertise_address, ("node", "advertiseAddress")
-    if text is None:
-        return
+    if (text := spec.node.advertise_address) is not None:
+        yield from check_address(spec, ("node", "advertiseAddress"), text)
+
+
+def check_address(spec: ClusterSpec, path: FieldPath, text: str) -> Iterator[Problem]:
+    """Check the address at which the other machines reach a machine."""
     address = syntax.parse_ip(text)
     if address is None:
         yield Problem(path, f"`{text}` is not an IP address")
@@ -88,14 +91,19 @@ def outside_subnets(spec: ClusterSpec, path: FieldPath, address: syntax.Address)
 
 
 def _labels(spec: ClusterSpec) -> Iterator[Problem]:
-    for key, value in spec.node.labels.items():
-        path = ("node", "labels", key)
+    for key in spec.node.labels:
+        if not (syntax.check_label_key(key) or _is_allowed(key)):
+            fix = "set it with `kubectl label node` afterwards"
+            yield Problem(("node", "labels", key), f"kubelets may not set `{key}`", fix)
+    yield from check_labels(("node",), spec.node.labels)
+
+
+def check_labels(at: FieldPath, labels: Mapping[str, str]) -> Iterator[Problem]:
+    """Check the syntax of the labels in this section."""
+    for key, value in labels.items():
+        path = (*at, "labels", key)
         if wrong := syntax.check_label_key(key):
             yield Problem(path, f"`{key}` {wrong}")
-        elif not _is_allowed(key):
-            yield Problem(
-                path, f"kubelets may not set `{key}`", "set it with `kubectl label node` afterwards"
-            )
         if wrong := syntax.check_label_value(value):
             yield Problem(path, f"`{value}` {wrong}")
 
@@ -110,15 +118,19 @@ def _is_allowed(key: str) -> bool:
 
 
 def _taints(spec: ClusterSpec) -> Iterator[Problem]:
-    taints = spec.node.taints or ()
+    return check_taints(("node",), spec.node.taints or ())
+
+
+def check_taints(at: FieldPath, taints: Sequence[Taint]) -> Iterator[Problem]:
+    """Check the taints in this section."""
     for n, taint in enumerate(taints):
         if wrong := syntax.check_label_key(taint.key):
-            yield Problem(("node", "taints", n, "key"), f"`{taint.key}` {wrong}")
+            yield Problem((*at, "taints", n, "key"), f"`{taint.key}` {wrong}")
         if wrong := syntax.check_label_value(taint.value):
-            yield Problem(("node", "taints", n, "value"), f"`{taint.value}` {wrong}")
+            yield Problem((*at, "taints", n, "value"), f"`{taint.value}` {wrong}")
     for (key, effect), count in Counter((t.key, t.effect) for t in taints).items():
         if count > 1:
-            yield Problem(("node", "taints"), f"`{key}:{effect}` is given {count} times", "keep one of them")
+            yield Problem((*at, "taints"), f"`{key}:{effect}` is given {count} times", "keep one of them")
 
 
 def _cri_sockets(spec: ClusterSpec) -> Iterator[Problem]:

@@ -12,9 +12,9 @@ from kubeboot.fleet.discovery import (
     topology,
 )
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.fleet.runs import hooks
+from kubeboot.fleet.runs import contradictions, hooks
 from kubeboot.fleet.runs.hooks import Hooks
-from kubeboot.inventory.model import Machine
+from kubeboot.inventory.model import Machine, raise_for_problems
 
 
 @dataclasses.dataclass(frozen=True)
@@ -37,7 +37,9 @@ def check_request(given: FleetOptions, emit: Emit) -> Request:
     spec, inventory = topology.with_inventory_roles(given.spec, given.inventory), given.inventory
     selected = {machine.name for machine in inventory.select(given.limit)}
     machines = tuple(m for m in inventory.machines if m.name in selected or m.role in connect.DISCOVERY_ROLES)
-    playbooks = hooks.load(spec, inventory, emit)
+    problems = (dataclasses.replace(each, path=()) for each in contradictions.find(spec, inventory))
+    raise_for_problems(inventory.source, tuple(map(str, problems)))
+    playbooks = hooks.load(spec, inventory, emit, skip=given.skip)
     return Request(given, dataclasses.replace(given, spec=spec), machines, playbooks)
 
 
