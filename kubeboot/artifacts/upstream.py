@@ -89,8 +89,7 @@ class Upstream:
                 file, may_ask = self._settings.lock.path, not self._locked
                 self._pinned.confirm_locked(name, release.arch, entry.digest, file, may_ask=may_ask)
         if missing_entries(release, lock_data) and not self._offline:
-            if self._locked and (unlocked := missing_entries(release, lock_data.with_reported())):
-                raise unlocked_error(unlocked)
+            self.require_locked(release, lock_data)
             updater = LockUpdater(self._settings, self._registries, self._pinned, self, self._download_files)
             lock_data = updater.over(release, lock_data)
         if self._offline or self._settings.inspect:
@@ -99,6 +98,11 @@ class Upstream:
         if trusted and not self._locked:
             self._settings.progress.on_warning(provenance.warning(trusted))
         return lock_data
+
+    def require_locked(self, release: Release, lock_data: LockData) -> None:
+        """Raise ConfigInvalid if artifacts must be in a lock file, and one is not."""
+        if self._locked and (unlocked := missing_entries(release, lock_data.with_reported())):
+            raise unlocked_error(unlocked)
 
     def _download_files(self, files: Mapping[str, Entry]) -> None:
         self._downloader.fetch_all([self._download(url, entry) for url, entry in files.items()])

@@ -296,6 +296,8 @@ class Hook(Model):
 
 
 def _as_hook(value: object) -> object:
+    if isinstance(value, dict):  # After this function, pydantic no longer takes JSON's lists for tuples.
+        return {key: tuple(each) if isinstance(each, list) else each for key, each in value.items()}
     return ({"playbook": value} if value else None) if isinstance(value, str) else value
 
 

@@ -15,6 +15,8 @@ from kubeboot import errors, render
 from kubeboot.actions.setup import readable_passwords
 from kubeboot.artifacts import releases, sources
 from kubeboot.artifacts.api import Catalog
+from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.artifacts.upstream import Upstream
 from kubeboot.components.cluster import addons as core_addons
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.etcd import stacked_etcd
@@ -72,9 +74,11 @@ def _attempt(path: FieldPath, function: Callable[[], object], *, is_certain: boo
     try:
         function()
     except (errors.ConfigInvalid, errors.PreflightFailed) as error:
-        message = " ".join(error.output.split()) if error.output else error.message
+        message, fix = error.message, error.hint
+        if isinstance(error, errors.PreflightFailed):
+            message, _, fix = " ".join(str(error.output).split()).partition("] ")[2].partition(" fix: ")
         message = message.removeprefix(f"{format_path(path[:2])}: ")
-        own = Problem(path, message, None if error.output else error.hint)
+        own = Problem(path, message, fix)
         problems = error.problems if isinstance(error, ConfigProblems) else (own,)
         yield from problems if is_certain else map(_Doubt, problems)
 
@@ -172,12 +176,18 @@ def _artifacts(spec: ClusterSpec, inventory: Inventory) -> _Found:
         found = [list(_attempt(("artifacts",), call, is_certain=is_certain)) for call in calls]
         return found[0] if all(found) else []
 
+    def require_all(arch: str) -> None:
+        source = select(arch)
+        source.catalog()
+        if isinstance(source, ReleaseSource) and isinstance(source.storage, Upstream):
+            source.storage.require_locked(source.release, source.lock_data)
+
     select = functools.partial(sources.select_source, spec, offline=True)
     # A file without hosts may be meant for another machine, which has these paths.
     yield from (
         list(_attempt(("artifacts",), require_files, is_certain=bool(spec.hosts)))
         or refusals(select, is_certain="kubernetes_version" in spec.model_fields_set)
-        or refusals(lambda arch: select(arch).catalog(), is_certain=False)
+        or refusals(require_all, is_certain=False)
     )
 
 

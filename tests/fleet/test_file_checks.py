@@ -14,7 +14,9 @@ from typing import Any
 import pytest
 import yaml
 
+from kubeboot.artifacts import bundle_writer
 from kubeboot.config import derived
+from tests.artifacts import bundle_contents
 from tests.cli.support import Ran, run
 from tests.fakes.datacentre.centre import DataCentre
 
@@ -118,6 +120,8 @@ MAY_BE_RIGHT: dict[str, Document] = {
     "stored recipients": {"etcd": {"snapshots": {"command": 'cp "$1" /mnt'}}},
     "stored volume": patch("kube-apiserver", '[{"op": "remove", "path": "/spec/volumes/40"}]', "json"),
     "stored secret": patch("etcd", "***"),
+    "stored versions": {"artifacts": {"locked": True, "lockFile": "no.lock", "versions": {"runc": "v1.9.9"}}},
+    "stored password": {"etcd": {"extraEnvs": [{"name": "PASSWORD", "value": "horse"}]}},
     "existing Node": hosts(name="w_2"),
     "paths of another machine": {"hosts": [], "artifacts": {"bundle": "/no/site.bundle"}},
 }
@@ -175,6 +179,14 @@ def test_a_complete_file_without_a_cluster_must_be_able_to_create_one(validate: 
     settings = {**MAY_BE_RIGHT["omitted pod range"], "complete": True}
     assert validate(settings).code == 4
     assert validate({**settings, "clusterID": str(uuid.UUID(int=1))}).code == 0
+
+
+def test_a_bundle_must_have_the_requested_version(validate: Any, tmp_path: Path) -> None:
+    bundle_writer.write(tmp_path / "site.bundle", bundle_contents.CONTENTS)
+    settings = {"artifacts": {"bundle": "site.bundle"}}
+    assert validate(settings).code == validate({**settings, "kubernetesVersion": "1.37"}).code == 0
+    ran = validate({**settings, "kubernetesVersion": "1.36"})
+    assert ran.code == 4 and "contains Kubernetes v1.37.3" in ran.err
 
 
 def test_all_problems_are_reported_at_once(validate: Any) -> None:

@@ -12,7 +12,7 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.config import loader, schema
+from kubeboot.config import existing_cluster, loader, schema
 from kubeboot.fleet.runs import hooks
 from kubeboot.inventory import ansible
 from kubeboot.inventory.model import Inventory
@@ -46,6 +46,11 @@ def test_a_hook_without_inputs_keeps_the_digest_of_release_1_4(hook: object, sit
     """Commit b3a536a4 stores the SHA-256 of the playbook. This is the standard's value for `abc`."""
     assert digest(site, hook) == "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
     assert schema.to_document(read(site, hook))["hooks"] == {"before_host": str(site / "book.yml")}
+
+
+def test_a_hook_is_read_back_from_its_document(site: Path) -> None:
+    spec = read(site, HOOK)
+    assert existing_cluster.from_data({"hooks": schema.to_document(spec)["hooks"]}).hooks == spec.hooks
 
 
 CHANGES: dict[str, Callable[[Path], object]] = {
