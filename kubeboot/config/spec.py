@@ -478,7 +478,7 @@ class AddonTemplate(Model):
 
 
 class AddonTemplates(Model):
-    """Custom addons. `directory` has one subdirectory for each, with addon.yaml and objects.yaml.j2."""
+    """Custom addons. `directory` has one subdirectory for each, with plain manifests or a template."""
 
     directory: str | None = None
     inline: dict[str, AddonTemplate] = {}
