@@ -137,6 +137,7 @@ class SavedFiles:
 
     def __init__(self, runtime: Runtime, files: Sequence[ClusterFile]) -> None:
         self._runtime, self._cluster_id, self._is_new = runtime, "", False
+        self.sources = tuple(each.path for each in files)
         self._listing = next((each for each in reversed(files) if each.has_hosts), None)
         self._files = [each for each in files if each.id or each is self._listing]
         self._lacks_id = not any(each.id or each.is_overridden for each in files)

@@ -70,6 +70,7 @@ _COMMANDS = {
     ("doctor",): _EVERYDAY | Trait.SETTINGS | Trait.ANY_STATE,
     ("support",): _EVERYDAY | Trait.EXPLICIT | Trait.ANY_STATE,
     ("kubeconfig",): Trait.LOCAL | Trait.STAYS,
+    ("config print",): Trait(0),
     ("backup",): Trait.LOCAL,
     ("up", "plan"): _FLEET | Trait.CREATES,
     ("os",): _FLEET,
@@ -93,7 +94,7 @@ class Choice:
 
 def traits_of(command: str, *, merges_kubeconfig: bool) -> Trait:
     """Return the traits of a command, or else those of its group."""
-    traits = _TRAITS.get(command) or _TRAITS[command.split()[0]]
+    traits = _TRAITS[command if command in _TRAITS else command.split()[0]]
     return traits & ~Trait.STAYS if merges_kubeconfig else traits
 
 

@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.host.api import HostTarget
 
-_ONLY_SERVERS = ("create", "kubeconfig")
-"""The commands that log in to no worker: `backup create` and `kubeconfig`."""
+_ONLY_SERVERS = ("create", "kubeconfig", "print")
+"""The commands that log in to no worker: `backup create`, `kubeconfig` and `config print`."""
 
 
 @dataclasses.dataclass(frozen=True)

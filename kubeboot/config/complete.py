@@ -188,7 +188,9 @@ def without_inferred(spec: ClusterSpec, hosts: Collection[str | None], *, has_et
     host, port = addresses.split(spec.control_plane_endpoint or "", 0)
     virtual_ip, is_own = endpoint.virtual_ip(spec), spec.load_balancer.mode != "external"
     if is_own and port == endpoint.default_port(spec) and host in ((virtual_ip,) if virtual_ip else hosts):
-        spec = spec.model_copy(update={"control_plane_endpoint": None})
+        # A file with the mode `machines` needs an endpoint, and the machines' role implies both.
+        balancer = spec.load_balancer.model_copy(update={} if virtual_ip else {"mode": "local"})
+        spec = spec.model_copy(update={"control_plane_endpoint": None, "load_balancer": balancer})
     etcd = spec.etcd.model_copy(update={"external": None}) if has_etcd else spec.etcd
     return spec.model_copy(update={"etcd": etcd})
 

@@ -21,7 +21,15 @@ _OPTIONS = {
     "key": {"title": "a key", "secret": True},
     "users": {"title": "a", "type": "mapping", "secret": True},
 }
-_SECRET_OBJECT = f'{{"apiVersion": "v1", "kind": "Secret", "data": {{"a": "{SECRET}"}}}}'
+_NAMESPACE = "{apiVersion: v1, kind: Namespace, metadata: {name: own}}"
+_SECRET_OBJECT = json.dumps(
+    {
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {"name": "a", "namespace": "default"},
+        "stringData": {"a": SECRET},
+    }
+)
 WITH_SECRETS: Fields = {
     "apiServer": {"extraEnvs": [{"name": "A", "value": SECRET}]},
     "patches": {"inline": [{"target": "etcd", "patch": f"metadata: {{labels: {{a: {SECRET}}}}}"}]},
@@ -29,7 +37,7 @@ WITH_SECRETS: Fields = {
     "addons": {"own": {"key": SECRET, "users": {SECRET: SECRET}}, "bare": {}},
     "addonTemplates": {
         "inline": {
-            "own": {"description": {"title": "own", "options": _OPTIONS}, "objects": ""},
+            "own": {"description": {"title": "own", "options": _OPTIONS}, "objects": _NAMESPACE},
             "bare": {"description": {"title": "bare"}, "objects": _SECRET_OBJECT},
         }
     },

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -44,10 +45,12 @@ OF_HOSTS: Values = {
 }
 LEFT = (
     Tolerated(r"\S+ image .*", "extra"),
-    Tolerated(r"\S+ dir (/var/lib/snapshots|/etc/containerd/certs\.d)", "extra"),
+    Tolerated(r"\S+ dir (/var/lib/(etcd-)?snapshots|/etc/containerd/certs\.d)", "extra"),
+    Tolerated(r"\S+ file .*(etcd-(defrag|snapshot)(\.\w+)?|scheduled-snapshots|policy-gate)", "extra"),
     Tolerated(rf"\S+ file {firewall.STATE}", "extra"),  # The real unit removes it when it stops.
 )
 """What docs/changing.md says that a removal leaves."""
+_ENDPOINT = re.compile(r", <\w+\(value=('k8s\.example\.org'|192\.0\.2\.100)\)>")
 
 
 def empty() -> Cluster:
@@ -80,16 +83,24 @@ def applied(*files: Values) -> Cluster:
     return cluster
 
 
+def _without_endpoints(cluster: Cluster) -> states.State:
+    """Clients may still use a former endpoint, so certificates keep its name."""
+    return {part: _ENDPOINT.sub("", text) for part, text in states.read(cluster).items()}
+
+
 def require_equal(*files: Values) -> None:
     changed = applied(*files)
-    found = states.differences(states.read(changed), states.read(applied(files[-1])))
-    assert states.unexplained(found, LEFT) == {}
+    found = states.differences(*map(_without_endpoints, (changed, applied(files[-1]))))
+    left = states.unexplained(found, LEFT)
+    assert not left, "\n".join(f"{part}\n{lines}" for part, lines in left.items())
     run(changed, "plan", files[-1]).require_success()
 
 
 def choose(names: Iterable[str], chance: random.Random) -> Values:
     choices = (VALUES, VALUES | OTHER_VALUES)
     values = {name: chance.choice(choices)[name] for name in sorted({*names} - STAYS - KEYS)}
+    if values.get("profile") == "kubeadm":  # It has no policy of its own for `audit.log`.
+        values.setdefault("audit.policy", VALUES["audit.policy"])
     return values | {name: value for name, value in OF_HOSTS.items() if chance.random() < 0.5}
 
 

@@ -7,9 +7,10 @@ import json
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from kubeboot import timeouts
-from kubeboot.cli import config_flags, options
+from kubeboot.cli import config_flags, fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.runtime import Runtime, current_runtime
 from kubeboot.config import layers
@@ -32,34 +33,59 @@ def config() -> None:
         "kubeboot config print --defaults > defaults.yaml",
         "kubeboot config print cluster.yaml                 # fill in the defaults for omitted fields",
         "kubeboot config print --effective                  # also include the files that it refers to",
+        "kubeboot config print --running cluster.yaml       # the complete file of that cluster",
+        "kubeboot config print --from ops@10.0.0.11         # the same, through one control plane",
     ),
 )
 @click.option("--defaults", is_flag=True, help="print only the defaults")
 @click.option(
     "--effective", is_flag=True, help="include the contents of the files that the configuration refers to"
 )
+@click.option("--running", is_flag=True, help="print the complete file of a running cluster, without secrets")
 @click.argument("files", metavar="[FILE]...", nargs=-1)
 @options.config_option
+@fleet_options.inventory_option
+@fleet_options.from_option
+@fleet_options.login_options
 @click.pass_context
-def print_(
-    ctx: click.Context, defaults: bool, effective: bool, files: tuple[str, ...], config: tuple[str, ...]
-) -> int:
+def print_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the configuration as a file that kubeboot reads."""
     from kubeboot import errors
-    from kubeboot.config import new_cluster
+    from kubeboot.config import new_cluster, placeholders
     from kubeboot.config import schema as config_schema
     from kubeboot.config.spec import ClusterSpec
 
-    files = (*config, *files)
-    if defaults and files:
+    files = ctx.params["config"] = (*params["config"], *params["files"])
+    sources = map(ctx.get_parameter_source, ("inventory", "from"))
+    is_running = params["running"] or ParameterSource.COMMANDLINE in sources
+    if params["defaults"] and (files or is_running):
+        other = "a running cluster" if is_running else "a configuration file"
         raise errors.UsageProblem(
-            "--defaults cannot be combined with a configuration file",
-            hint="omit either --defaults or the file",
+            f"--defaults cannot be combined with {other}",
+            hint=f"omit either --defaults or the {'cluster' if is_running else 'file'}",
         )
-    purpose = layers.INSPECT if effective else layers.PRINT
-    spec = ClusterSpec() if defaults else config_flags.load_config(ctx, files, purpose).spec
-    _print_document(current_runtime(ctx), config_schema.to_full_document(new_cluster.with_defaults(spec)))
+    if is_running:
+        document = _read_running(ctx)
+    else:
+        purpose = layers.INSPECT if params["effective"] else layers.PRINT
+        spec = ClusterSpec() if params["defaults"] else config_flags.load_config(ctx, files, purpose).spec
+        document = placeholders.insert(config_schema.to_full_document(new_cluster.with_defaults(spec)), spec)
+    _print_document(current_runtime(ctx), document)
     return 0
+
+
+def _read_running(ctx: click.Context) -> dict[str, Any]:
+    from kubeboot.cli import fleet_selection
+    from kubeboot.config import loader
+    from kubeboot.fleet.discovery import printed_file
+
+    runtime, fleet = current_runtime(ctx), fleet_selection.select(ctx)
+    stored = printed_file.fetch(fleet.options.inventory, fleet.prompter)
+    for text in () if fleet.options.inventory.is_from_cluster else stored.left_out.values():
+        runtime.warn(text)
+    files = loader.read_each(fleet.files.sources, config_flags.reader(ctx))
+    written = layers.merge(*(layers.Layer(fields) for _, fields in files)).data
+    return printed_file.document(stored, written, runtime.warn)
 
 
 @config.command(
@@ -76,7 +102,7 @@ def print_(
 @click.pass_context
 def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...]) -> int:
     """Print the document. For settings that it cannot express, print the equivalent flags on stderr."""
-    from kubeboot.config import removals
+    from kubeboot.config import placeholders, removals
     from kubeboot.config import schema as config_schema
     from kubeboot.config.kubeadm import combine
 
@@ -94,7 +120,8 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
         runtime.say(f"note: {line}")
     if loaded.implies_flannel:
         runtime.say(f"note: {combine.FLANNEL_NOTE}")
-    _print_document(runtime, removals.insert(config_schema.to_document(loaded.spec), loaded.spec.removed))
+    document = removals.insert(config_schema.to_document(loaded.spec), loaded.spec.removed)
+    _print_document(runtime, placeholders.insert(document, loaded.spec))
     return 0
 
 

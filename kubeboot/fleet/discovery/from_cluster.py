@@ -44,7 +44,7 @@ class StoredFleet:
     origin: Facts
     """The facts of the control plane from which all this was read."""
     spec: ClusterSpec
-    """The settings, with the addons and the section `node`."""
+    """The settings, with the ID, the addons and the section `node`."""
     is_restored: bool = False
     left_out: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """A sentence about each member that the inventory lacks, by its name."""
@@ -73,7 +73,8 @@ def fetch_from(machine: Machine, where: str, opener: login.OpenHost) -> StoredFl
         read_ahead.start(api)
         spec, stored = _without_local_files(cluster.cluster_spec(api)), record.read_record(api)
         listed = _read_machines(api, spec, origin, opener)
-        whole = spec.model_copy(update={"node": record.read_node_options(api)})
+        own = {"node": record.read_node_options(api), "cluster_id": cluster.read_identity(api) or None}
+        whole = spec.model_copy(update=own)
         is_restored = host.stat(identity.RESTORED) is not None
     has_etcd_machines = any(machine.role == "etcd" for machine in listed.machines)
     settings = {**_settings(spec, has_etcd_machines=has_etcd_machines), "node": stored.node}
