@@ -50,7 +50,7 @@ def document(spec: ClusterSpec, *, only_set: bool = False) -> dict[str, Any]:
     """Return the settings that a cluster stores, without those that only kubeboot writes."""
     fields = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_unset=only_set)
     network = spec.networking.traits.addon
-    for section, is_kept in (
+    for found, is_kept in (
         (fields, lambda key: key not in NOT_STORED),
         (fields.get("artifacts"), lambda key: key in STORED_ARTIFACTS),
         (fields.get("node"), lambda key: key in _OF_NODES),
@@ -61,7 +61,8 @@ def document(spec: ClusterSpec, *, only_set: bool = False) -> dict[str, Any]:
         ),
         (fields.get("addonTemplates", {}).get("inline"), lambda key: key != network),
     ):
-        for key in [each for each in section or () if not is_kept(each)]:
+        section = found or {}
+        for key in [each for each in section if not is_kept(each)]:
             del section[key]
     return fields
 

@@ -158,14 +158,13 @@ def defaults(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
 
     Kubelets are verified only if they are known to have certificates.
     """
-    profile = NEW_CLUSTER_PROFILE if removals.covers(requested.removed, "profile") else existing.profile
-    spec = new_cluster.with_defaults(
-        ClusterSpec(
-            kubernetes_version=existing.kubernetes_version,
-            profile=requested.profile if "profile" in requested.model_fields_set else profile,
-            networking=Networking(pod_network=existing.networking.pod_network),
-        )
-    )
+    networking = Networking(pod_network=existing.networking.pod_network)
+    spec = ClusterSpec(kubernetes_version=existing.kubernetes_version, networking=networking)
+    if "profile" in requested.model_fields_set:
+        spec = spec.model_copy(update={"profile": requested.profile})
+    elif not removals.covers(requested.removed, "profile"):
+        spec = spec.model_copy(update={"profile": existing.profile})
+    spec = new_cluster.with_defaults(spec)
     verification = {"verify_kubelets": existing.api_server.verify_kubelets or None}
     return spec.model_copy(
         update={
