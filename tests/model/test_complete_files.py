@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import json
 import os
 import random
 import re
@@ -83,6 +85,11 @@ def applied(*files: Values) -> Cluster:
     return cluster
 
 
+@functools.cache
+def _state_of_new(values: str) -> states.State:
+    return _without_endpoints(applied(json.loads(values)))
+
+
 def _without_endpoints(cluster: Cluster) -> states.State:
     """Clients may still use a former endpoint, so certificates keep its name."""
     return {part: _ENDPOINT.sub("", text) for part, text in states.read(cluster).items()}
@@ -90,7 +97,7 @@ def _without_endpoints(cluster: Cluster) -> states.State:
 
 def require_equal(*files: Values) -> None:
     changed = applied(*files)
-    found = states.differences(*map(_without_endpoints, (changed, applied(files[-1]))))
+    found = states.differences(_without_endpoints(changed), _state_of_new(json.dumps(files[-1])))
     left = states.unexplained(found, LEFT)
     assert not left, "\n".join(f"{part}\n{lines}" for part, lines in left.items())
     run(changed, "plan", files[-1]).require_success()
