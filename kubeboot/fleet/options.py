@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from kubeboot.config.problems import Problem
     from kubeboot.config.spec import ClusterSpec
     from kubeboot.engine.events import HostFinished
-    from kubeboot.fleet.up.reviewed_plan import ReviewedPlan
     from kubeboot.host.api import HostTarget
     from kubeboot.inventory.model import Inventory
 
@@ -28,8 +27,6 @@ class FleetOptions:
     inventory: Inventory
     limit: tuple[str, ...] = ()
     """Machines, groups or roles; all by default."""
-    reviewed: ReviewedPlan | None = None
-    """The plan beyond which `up` must not go."""
     removable: frozenset[str] = frozenset()
     """The machines that the user has named for removal or demotion."""
     confirm_reset: Callable[[tuple[str, ...], str, bool], bool] = lambda names, cluster, is_many: False

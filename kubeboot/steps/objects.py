@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any, TypeVar
 
 from kubeboot import render, unknown
-from kubeboot.config import secret_settings
+from kubeboot.config import secret_settings, url_credentials
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object, describe_object
@@ -78,7 +78,10 @@ class EnsureObject(Step):
     def _diff(self, old: Object, new: Object) -> str | None:
         if self.secret or new.get("kind") == "Secret":
             return None
-        before, after = (render.dump(obj) if obj else "" for obj in _without_secret_settings(old, new))
+        before, after = (
+            render.dump(url_credentials.hide(obj)) if obj else ""
+            for obj in _without_secret_settings(old, new)
+        )
         if self.unpatched is not None:
             is_secret = hidden_values.from_patches(render.dump(self.unpatched), render.dump(self.obj), after)
             before, after = hidden_values.hide(before, after, is_secret)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -17,6 +16,7 @@ from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
     from kubeboot.cli.fleet_selection import Fleet
+    from kubeboot.fleet.up.reviewed_plan import ReviewedPlan
     from kubeboot.fleet.up.summary import PlanResult
 
 _OUTPUTS = ("text", "json", "markdown")
@@ -81,14 +81,17 @@ _shared_options = options.combine(
 @fails_last
 def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create or update the cluster. The exit code is 1 if any machine did not finish."""
-    fleet = _select(ctx) if params["plan"] is None else _select_reviewed(ctx, params["plan"])
+    from kubeboot.fleet.up import reviewed_plan
+
+    reviewed = None if params["plan"] is None else reviewed_plan.read(params["plan"])
+    fleet = _select(ctx)
     if params["dry_run"] or fleet.options.requests_dry_run:
-        preview = _preview(ctx, fleet)
+        preview = _preview(ctx, fleet, reviewed=reviewed)
         return int(any(host.host not in preview.refused for host in preview.failed))
     from kubeboot.fleet.up import apply as fleet_up
 
     with command_output.open_output(ctx) as emit:
-        result = fleet_up.up(fleet.options, emit, fleet.prompter)
+        result = fleet_up.up(fleet.options, emit, fleet.prompter, reviewed)
     planes = {machine.name for machine in fleet.options.inventory.with_role("control_plane")}
     if any(host.host in planes and host not in result.failed for host in result.hosts):
         fleet.files.confirm()
@@ -133,14 +136,9 @@ def _select(ctx: click.Context) -> Fleet:
     return fleet_selection.select(ctx)
 
 
-def _select_reviewed(ctx: click.Context, path: str) -> Fleet:
-    from kubeboot.fleet.up import reviewed_plan
-
-    reviewed, fleet = reviewed_plan.read(path), _select(ctx)
-    return dataclasses.replace(fleet, options=reviewed.consenting(fleet.options))
-
-
-def _preview(ctx: click.Context, fleet: Fleet, out: str | None = None) -> PlanResult:
+def _preview(
+    ctx: click.Context, fleet: Fleet, out: str | None = None, reviewed: ReviewedPlan | None = None
+) -> PlanResult:
     """Print the plan, and save it in the file `out` unless it fails."""
     from kubeboot.cli.output import plan_summary
     from kubeboot.fleet.up import plan as fleet_plan
@@ -149,7 +147,7 @@ def _preview(ctx: click.Context, fleet: Fleet, out: str | None = None) -> PlanRe
     runtime = current_runtime(ctx)
     with command_output.open_output(ctx, dry_run=True) as feed:
         summary = plan_summary.Summary(runtime, feed)
-        result = fleet_plan.plan(fleet.options, summary.emit, fleet.prompter)
+        result = fleet_plan.plan(fleet.options, summary.emit, fleet.prompter, reviewed)
     if result.upgrade and runtime.settings.output == "text":
         runtime.console.print_data(summary.describe_upgrade(result.upgrade))
     if out is not None and not result.failed:

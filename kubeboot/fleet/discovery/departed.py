@@ -83,22 +83,38 @@ def _is_replaced(cluster: Cluster, machine: Machine, inventory: Inventory, conne
     return bool(reached) and all(each.facts.machine_id != machine_id for each in reached)
 
 
-def find_demoted(cluster: Cluster, machines: Iterable[Machine], connector: Connector) -> tuple[Machine, ...]:
+def find_demoted(
+    cluster: Cluster, found: Members, machines: Iterable[Machine], connector: Connector
+) -> tuple[Machine, ...]:
     """Return the machines that are control planes but have another role in the inventory.
 
-    A machine that matches a control plane only by address is contacted to check its identity.
+    A machine that matches a control plane only by address is contacted to check its identity. So is one that
+    has been removed, because an interrupted demotion may not have reset it.
     """
     planes = [peer for peer in cluster.surroundings.peers if peer.control_plane]
     names, others = {peer.name for peer in planes}, [m for m in machines if m.role != "control_plane"]
     at_address = [
         m for m in others if any(_share_address(known_addresses(m, None), p.addresses) for p in planes)
     ]
-    reached = connector.connect_all(m for m in at_address if node_name(m) not in names).machines
-    known = {machine.name for machine in reached if cluster.node_of(machine.facts) in planes}
+    doubtful = (
+        m for m in others if (m in at_address or m.name in found.removed) and node_name(m) not in names
+    )
+    known = {
+        each.name
+        for each in connector.connect_all(doubtful).machines
+        if cluster.node_of(each.facts) in planes
+        or (each.name in found.removed and _has_former_control_plane(cluster, each))
+    }
     demoted = tuple(machine for machine in others if node_name(machine) in names or machine.name in known)
     if demoted:
         _require_own_inventory(cluster, others, connector)
     return demoted
+
+
+def _has_former_control_plane(cluster: Cluster, machine: ConnectedMachine) -> bool:
+    view = machine.view()
+    is_own = affiliation.classify(view, cluster.known).may_reset
+    return is_own and affiliation.read_files(view).role == "control_plane"
 
 
 def is_still_there(cluster: Cluster, reached: ConnectedMachine, inventory: Inventory) -> bool:

@@ -29,7 +29,7 @@ def check(run: FleetRun) -> None:
 def _require_all_members(run: FleetRun, cluster: Cluster) -> None:
     inventory = run.options.inventory
     removed = departed.find_removed(cluster, run.members, inventory, run.connector)
-    demoted = departed.find_demoted(cluster, inventory.machines, run.connector)
+    demoted = departed.find_demoted(cluster, run.members, inventory.machines, run.connector)
     problems = (
         *(
             f"{machine.name} is in the cluster, but not among the addresses"

@@ -43,21 +43,25 @@ from kubeboot.fleet.up import (
 )
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
+from kubeboot.fleet.up.reviewed_plan import ReviewedPlan
 from kubeboot.fleet.up.update import ClusterUpdate
 from kubeboot.kube.bootstrap import administrators
 from kubeboot.kube.objects.names import shortened
 
 
-def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
-    """Run all phases of `kubeboot up` in order.
+def up(
+    options: FleetOptions,
+    emit: Emit,
+    opener: login.OpenHost = login.open_host,
+    reviewed: ReviewedPlan | None = None,
+) -> FleetResult:
+    """Run all phases of `kubeboot up` in order, without going beyond the `reviewed` plan.
 
     A machine that fails takes no part in later phases; the result has the outcome of each. Raises if nothing
     can be done at all: no control plane responds, or another run has locked the fleet.
     """
     start = time.monotonic()
-    request = check_request(options, emit)
-    if options.reviewed:
-        options.reviewed.require_request(request)
+    request = reviewed.check_request(options, emit) if reviewed else check_request(options, emit)
     emit(run_started("up", request.options, request.machines))
     with Connector(emit, opener, RequireIp(request.options, emit)) as connector, interruptible(emit) as stop:
         connector.reserve(request.machines)
@@ -67,16 +71,18 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         try:
             examined = read()
         except MovedTogether as moved:
-            if options.reviewed:
+            if reviewed:
                 raise
             moved_members.correct(moved, runner)
             read = functools.partial(read, corrected=True)
             examined = read()
+        if version_change.resume_api_server(examined):
+            examined = read()
         try:
-            return _repair_and_update(examined, read, (), start)
+            return _repair_and_update(examined, read, reviewed, (), start)
         except _LateServer as late:
             emit(Notice("info", f"{late} has responded late; comparing it with the other machines"))
-            return _repair_and_update(read(), read, late.changed, start)
+            return _repair_and_update(read(), read, reviewed, late.changed, start)
 
 
 class _LateServer(Exception):
@@ -88,15 +94,19 @@ class _LateServer(Exception):
 
 
 def _repair_and_update(
-    examined: Examined, read: Callable[..., Examined], repaired: tuple[HostFinished, ...], start: float
+    examined: Examined,
+    read: Callable[..., Examined],
+    reviewed: ReviewedPlan | None,
+    repaired: tuple[HostFinished, ...],
+    start: float,
 ) -> FleetResult:
     may_start = may_mend = True
     upgraded: tuple[HostFinished, ...] = ()
     while True:
         with _admitting(repaired, upgraded):
             target = version_change.find_target(examined)
-            if not (may_start and examined.is_down):
-                plan.require_reviewed(examined, has_upgraded=bool(upgraded))
+            if reviewed and not examined.is_down:
+                plan.require_reviewed(examined, reviewed, has_upgraded=bool(upgraded))
             if target and not upgraded and not (may_mend and version_change.needs_repair(examined)):
                 result = version_change.upgrade(examined, target)
                 if result.failed:
@@ -107,7 +117,9 @@ def _repair_and_update(
             repairs = may_start if examined.is_down else may_mend and examined.needs_mending
             run = start_revival(examined) if repairs else start_run(examined)
             if (found := run.revival) is None:
-                run = _create_or_update(_continued(run, (*repaired, *upgraded)), lambda: start_run(read()))
+                run = _create_or_update(
+                    _continued(run, (*repaired, *upgraded)), lambda: start_run(read()), reviewed
+                )
                 return dataclasses.replace(run.finish(start), administrators=_administrators(run))
             if (results := revival.revive(run, found)) is None:
                 return _continued(run, repaired).finish(start)
@@ -129,7 +141,7 @@ def _administrators(run: FleetRun) -> str:
     return found if isinstance(found, str) else run.cluster.facts.administrators
 
 
-def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:
+def _create_or_update(run: FleetRun, read: Callable[[], FleetRun], reviewed: ReviewedPlan | None) -> FleetRun:
     """Return the finished run. A staged change must `read` the cluster again, which starts another."""
     run.connector.connect_early(workers.first_to_connect(run.cluster, run.pending))
     run.discover_etcd()
@@ -163,9 +175,9 @@ def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:
                 server_lists.update_all(run, locks)
                 new.save_inventory()
         else:
-            if run.options.reviewed:
+            if reviewed:
                 locks.lock_fleet()  # Another run may have ended since the comparison.
-                run.options.reviewed.require_stored(flat_settings.stored(discover.refresh(run.cluster)))
+                reviewed.require_stored(flat_settings.stored(discover.refresh(run.cluster)))
             update = ClusterUpdate(run, run.cluster, locks)
             run.options.before_changes(run.factory.cluster_id)
             with update.connecting_leaving_machines(confirmed):

@@ -64,7 +64,7 @@ def requested(request: Request) -> Settings:
         **_flatten({**document, "hosts": machines}, options.spec),
         **{format_path(path): Value("null", "null") for path in options.spec.removed},
         **dict(_templates(options.spec)),
-        **{f"hooks.{name}": _hidden(p.read_text()) for name, p in request.hooks.playbooks.items()},
+        **{f"hooks.{name}": _hidden(digest) for name, digest in request.hooks.digests.items()},
         **({"--skip-phases": _public(sorted(options.skip))} if options.skip else {}),
     }
 

@@ -45,6 +45,7 @@ from kubeboot.fleet.up import (
     version_change,
 )
 from kubeboot.fleet.up.packages import RequireIp
+from kubeboot.fleet.up.reviewed_plan import ReviewedPlan
 from kubeboot.fleet.up.summary import Disruption, PlanResult
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
@@ -56,15 +57,18 @@ _REFUSED = "`kubeboot up` would refuse this machine, because it fails preflight"
 _BLOCKED = "`kubeboot up` would fail at the step {}"
 
 
-def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> PlanResult:
+def plan(
+    options: FleetOptions,
+    emit: Emit,
+    opener: login.OpenHost = login.open_host,
+    reviewed: ReviewedPlan | None = None,
+) -> PlanResult:
     """Compare every reachable machine with the description.
 
     Those that differ have the state `drift`, or `failed` if `up` would refuse them.
     """
     start = time.monotonic()
-    request = check_request(options, emit)
-    if options.reviewed:
-        options.reviewed.require_request(request)
+    request = reviewed.check_request(options, emit) if reviewed else check_request(options, emit)
     emit(run_started("plan", request.options, request.machines))
     with connect.Connector(emit, opener, RequireIp(request.options, emit, dry_run=True)) as connector:
         connector.reserve(request.machines)
@@ -72,22 +76,21 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
             machine for machine in request.machines if machine.role not in connect.DISCOVERY_ROLES
         )
         examined = examine(request, connector, TaskRunner(emit, threading.Event()), PLAN)
-        result = dataclasses.replace(_preview(examined), seconds=time.monotonic() - start)
+        result = dataclasses.replace(_preview(examined, reviewed), seconds=time.monotonic() - start)
     emit(run_finished(result))
     return result
 
 
-def require_reviewed(examined: Examined, *, has_upgraded: bool) -> None:
-    """Refuse a run that would go beyond its reviewed plan, if it has one."""
-    if examined.request.options.reviewed:
-        silent = dataclasses.replace(examined.runner, emit=lambda event: None)
-        with read_only.scope(is_thorough=True):
-            _preview(dataclasses.replace(examined, runner=silent), has_upgraded=has_upgraded)
-        examined.connector.keep_connections()
+def require_reviewed(examined: Examined, reviewed: ReviewedPlan, *, has_upgraded: bool) -> None:
+    """Refuse a run that would go beyond its reviewed plan."""
+    silent = dataclasses.replace(examined.runner, emit=lambda event: None)
+    with read_only.scope(is_thorough=True):
+        _preview(dataclasses.replace(examined, runner=silent), reviewed, has_upgraded=has_upgraded)
+    examined.connector.keep_connections()
 
 
-def _preview(examined: Examined, *, has_upgraded: bool = False) -> PlanResult:
-    found, reviewed = _Findings(examined), examined.request.options.reviewed
+def _preview(examined: Examined, reviewed: ReviewedPlan | None, *, has_upgraded: bool = False) -> PlanResult:
+    found = _Findings(examined)
     examined = dataclasses.replace(examined, runner=dataclasses.replace(examined.runner, emit=found.emit))
     if reviewed and not examined.is_down:
         cluster = examined.found.cluster
@@ -137,7 +140,8 @@ class _Findings:
     """What the previews have found so far."""
 
     def __init__(self, examined: Examined) -> None:
-        self._request, self._emit = examined.request, examined.runner.emit
+        self._request, self._cluster = examined.request, examined.found.cluster
+        self._emit = examined.runner.emit
         self._seen: set[tuple[str, str, str]] = set()
         self._steps: list[StepFinished] = []
         self.disruptions: list[Disruption] = []
@@ -169,8 +173,8 @@ class _Findings:
     def result(
         self, run: FleetRun, compared: FleetRun, spec: ClusterSpec, *, is_drifted: bool = False
     ) -> PlanResult:
-        """Return the outcomes of `run`, and how `spec` differs from the settings that `compared` has read."""
-        hosts, cluster = run.final_results(), compared.cluster
+        """Return the outcomes of `run`, and the settings after `compared` has applied `spec`."""
+        hosts, cluster = run.final_results(), self._cluster
         if self.errors:
             message = f"`kubeboot up` would refuse to run, because of {', '.join(dict.fromkeys(self.errors))}"
             hosts += (HostFinished(CLUSTER, "failed", message=message, reason=errors.PreflightFailed.reason),)
@@ -215,7 +219,7 @@ def _report_revival(run: FleetRun, revived: Revival, found: _Findings) -> bool:
 def _report_update(run: FleetRun, cluster: Cluster, found: _Findings) -> None:
     removed = removal_consent.removed_machines(run)
     removal_consent.warn_of_storage(run, cluster, removed)
-    demoted = departed.find_demoted(cluster, run.pending, run.connector)
+    demoted = departed.find_demoted(cluster, run.members, run.pending, run.connector)
     run.pending = tuple(machine for machine in run.pending if machine not in demoted)
     with departures.connecting(run, cluster, removed, demoted) as leaving:
         departures.require_clients(run, cluster, leaving)

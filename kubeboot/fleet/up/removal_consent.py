@@ -61,7 +61,9 @@ def confirm(run: FleetRun, cluster: Cluster) -> Confirmed:
     """
     options, removed = run.options, removed_machines(run)
     warn_of_storage(run, cluster, removed)
-    demoted = departed.find_demoted(cluster, options.inventory.select(options.limit), run.connector)
+    demoted = departed.find_demoted(
+        cluster, run.members, options.inventory.select(options.limit), run.connector
+    )
     _check_named(run, {machine.name for machine in (*removed, *demoted)})
     unnamed = tuple(m.name for m in (*removed, *demoted) if m.name not in options.removable)
     excess = _find_excess(run, removed, demoted)
@@ -98,7 +100,7 @@ def _find_excess(run: FleetRun, removed: Sequence[Machine], demoted: Sequence[Ma
 def _check_named(run: FleetRun, leaving: set[str]) -> None:
     """Refuse --remove for a member that stays. An unknown name may be one that an earlier run has removed."""
     options = run.options
-    others = set() if options.reviewed else options.removable - leaving
+    others = options.removable - leaving
     listed = [each for each in options.inventory.machines if each.name in others]
     if staying := ", ".join(each.name for each in listed if run.members.candidates(each)):
         raise errors.UsageProblem(

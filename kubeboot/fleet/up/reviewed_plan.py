@@ -15,9 +15,10 @@ import kubeboot
 from kubeboot import errors, user_files
 from kubeboot.config import versions
 from kubeboot.config.spec import Model
+from kubeboot.engine.events import Emit
 from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.fleet.runs.request import Request
+from kubeboot.fleet.runs.request import Request, check_request
 from kubeboot.fleet.up import flat_settings
 from kubeboot.fleet.up.flat_settings import Settings
 from kubeboot.fleet.up.summary import Disruption, Kind, PlanResult
@@ -51,27 +52,25 @@ class ReviewedPlan(Model):
         """Return what these actions apply to."""
         return {each.subject or each.machine for each in self.disruptions if each.action in actions}
 
-    def consenting(self, options: FleetOptions) -> FleetOptions:
-        """Return the options of a run for which this plan, and not --yes, is the consent."""
-        return dataclasses.replace(
+    def check_request(self, options: FleetOptions, emit: Emit) -> Request:
+        """Return a request for which this plan, and not --yes, is the consent.
+
+        Refuses unless the files and flags are those of the plan. A run may select fewer machines.
+        """
+        consenting = dataclasses.replace(
             options,
-            reviewed=self,
-            removable=frozenset(self.subjects("remove", "demote")),
-            confirm_reset=lambda names, cluster, is_many: False,
+            confirm_reset=lambda names, cluster, is_many: self.subjects("remove", "demote").issuperset(names),
             confirm_ipv6=lambda cluster: bool(self.subjects("add-ipv6")),
             confirm_upgrade=lambda cluster, source, target: target in self.subjects("upgrade"),
             confirm_deletion=self.subjects("delete").issuperset,
         )
-
-    def require_request(self, request: Request) -> None:
-        """Refuse unless the files and flags are those of the plan. A run may select fewer machines."""
-        requested = _seal(flat_settings.requested(request), self.salt)
-        if names := flat_settings.differing(self.requested, requested):
-            raise _refusal(
-                "the settings are not those of the plan", _compare(names, self.requested, requested)
-            )
-        if others := shortened(name for name in request.given.selected if name not in self.machines):
+        request = check_request(consenting, emit)
+        found = _seal(flat_settings.requested(request), self.salt)
+        if names := flat_settings.differing(self.requested, found):
+            raise _refusal("the settings are not those of the plan", _compare(names, self.requested, found))
+        if others := shortened(name for name in options.selected if name not in self.machines):
             raise _refusal(f"the plan was made with a --limit that excludes {others}")
+        return request
 
     def require_cluster(self, cluster_id: str | None) -> None:
         """Refuse another cluster, or a new one. One that exists may be the one that this plan has begun."""
@@ -131,7 +130,7 @@ def create(result: PlanResult) -> ReviewedPlan:
         kind="Plan",
         kubeboot_version=kubeboot.__version__,
         cluster_name=result.cluster_name,
-        cluster_id=result.cluster_id,
+        clusterID=result.cluster_id,
         machines=result.selected,
         disruptions=result.disruptions,
         changes={name: after.get(name) for name in flat_settings.differing(before, after)},

@@ -7,11 +7,12 @@ from collections.abc import Iterator
 
 from kubeboot import errors
 from kubeboot.actions.machine.run_plan import without_frame
+from kubeboot.components.control_plane import api_server_pause
 from kubeboot.config import existing_cluster, versions
 from kubeboot.engine.events import Event, HostFinished
 from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.options import FleetResult, UpgradeOptions
-from kubeboot.fleet.runs import execute, staged_run
+from kubeboot.fleet.runs import execute, health, staged_run
 from kubeboot.fleet.runs.purpose import UPGRADE_PLAN
 from kubeboot.fleet.runs.results import GOOD
 from kubeboot.fleet.runs.run import FleetRun
@@ -60,6 +61,20 @@ def _older(wanted: str, current: str, last: Upgrade | None) -> errors.KubebootEr
     return errors.ConfigInvalid(f"{message}; nothing was changed", hint=keep, reason=_REASON)
 
 
+def resume_api_server(examined: Examined) -> bool:
+    """Start the API server that an upgrade of dedicated etcd machines has stopped, and return whether it was.
+
+    A revival refuses this, because it cannot know which version is wanted.
+    """
+    request, lead = examined.request, examined.found.lead
+    has_version = "kubernetes_version" in request.given.spec.model_fields_set
+    may_be_paused = examined.is_down and has_version and request.options.inventory.with_role("etcd")
+    if not (may_be_paused and lead.view().stat(api_server_pause.PARKED)):
+        return False
+    health.resume_api_servers(request, examined.connector, examined.runner, UPGRADE_PLAN.name)
+    return True
+
+
 def needs_repair(examined: Examined) -> bool:
     """Return whether machines must be repaired first. An unfinished upgrade alone is no reason for that."""
     return dataclasses.replace(examined, refusal=None).needs_mending
@@ -106,7 +121,8 @@ def _find_edits(run: FleetRun) -> Iterator[str]:
         if not is_chosen and not any(name.startswith(f"hosts.{each}.") for each in joined):
             yield name
     yield from (
-        f"hosts.{m.name}.role" for m in departed.find_demoted(cluster, inventory.machines, run.connector)
+        f"hosts.{m.name}.role"
+        for m in departed.find_demoted(cluster, run.members, inventory.machines, run.connector)
     )
     if run.factory.hooks.playbooks:
         run.connect_pending()
