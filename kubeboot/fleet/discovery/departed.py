@@ -113,8 +113,8 @@ def find_demoted(
 
 def _has_former_control_plane(cluster: Cluster, machine: ConnectedMachine) -> bool:
     view = machine.view()
-    is_own = affiliation.classify(view, cluster.known).may_reset
-    return is_own and affiliation.read_files(view).role == "control_plane"
+    member = membership.find(view) if affiliation.classify(view, cluster.known).may_reset else None
+    return member is not None and member.role == "control_plane"
 
 
 def is_still_there(cluster: Cluster, reached: ConnectedMachine, inventory: Inventory) -> bool:

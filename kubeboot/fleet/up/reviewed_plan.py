@@ -100,11 +100,18 @@ class ReviewedPlan(Model):
         return is_chosen or any(name.startswith(f"hosts.{each}.") for each in self.subjects("demote"))
 
     def require_covered(self, result: PlanResult, *, has_upgraded: bool) -> None:
-        """Refuse a disruption that the plan does not name. An upgrade consents to every restart."""
+        """Refuse a disruption or a setting that the plan lacks. An upgrade consents to every restart."""
         if unknown := [each for each in result.failed if each.host not in result.refused]:
             lines = (f"{each.host}: {each.message}" for each in unknown)
             hint = "fix the cause, then run the same command again"
             raise _refusal("not all machines could be compared with the plan", lines, hint)
+        before, after = _seal(result.before, self.salt), _seal(result.after, self.salt)
+        changing = flat_settings.differing(before, after)
+        if names := [name for name in changing if not self._may_have_set(name, after.get(name))]:
+            planned = {name: value for name, value in (self.stored | self.changes).items() if value}
+            raise _refusal(
+                "this run would store other settings than the plan says", _compare(names, planned, after)
+            )
         named = frozenset(self.disruptions)
         more = [each for each in result.disruptions if each not in named]
         if more := [each for each in more if not (has_upgraded and each.action == "restart")]:

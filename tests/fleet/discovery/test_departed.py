@@ -17,6 +17,7 @@ from kubeboot.fleet.access.connect import ConnectResult
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, members, record
 from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.discovery.members import Members
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory.model import Access, Inventory, Machine
 from kubeboot.kube.objects import cluster as kube_cluster
@@ -191,8 +192,11 @@ def test_a_worker_at_a_control_planes_address_is_demoted_only_if_it_is_that_mach
     """Either cp-2 is powered off and w-9 has its address, or w-9 is cp-2 under another name."""
     worker = Machine("w-9", WORKER, address="10.0.0.2")
     for machine_id, demoted in (("id-9", ()), ("id-2", (worker,))):
-        assert departed.find_demoted(of_planes(), (worker,), Reached(**{"w-9": machine_id})) == demoted  # type: ignore[arg-type]
-    assert departed.find_demoted(of_planes(), (worker,), Reached()) == (), "it does not answer"  # type: ignore[arg-type]
+        assert (
+            departed.find_demoted(of_planes(), Members(), (worker,), Reached(**{"w-9": machine_id}))
+            == demoted
+        )  # type: ignore[arg-type]
+    assert departed.find_demoted(of_planes(), Members(), (worker,), Reached()) == (), "it does not answer"  # type: ignore[arg-type]
 
 
 def test_a_machine_counts_as_removed_even_if_another_one_has_its_address(
