@@ -55,6 +55,7 @@ nav:
       - offline.md
   - Configure:
       - changing.md
+      - git.md
       - applications.md
       - addresses.md
       - pod-network.md

@@ -47,6 +47,7 @@ class Source:
 
 class Consent(enum.Enum):
     OPTION = "--yes"
+    PLAN = "has a reviewed plan"
     YES = "answers yes"
     NO = "answers no"
     ABSENT = "has no terminal"
@@ -116,7 +117,7 @@ class Command:
 
     @property
     def is_confirmed(self) -> bool:
-        return self.consent in (Consent.OPTION, Consent.YES)
+        return self.consent in (Consent.OPTION, Consent.PLAN, Consent.YES)
 
     @property
     def left_out(self) -> list[str]:

@@ -199,6 +199,8 @@ def _shows(event: Any, disruption: Disruption) -> bool:
         )
     if event["kind"] == "HostFinished":
         return event["host"] == machine and event["state"] == "drift" and "would be re" in event["message"]
+    if "upgrade" in event:
+        return _shows({**event["upgrade"], "kind": "UpgradePlan"}, disruption)
     if event["kind"] == "RotationPlan":
         return (
             op == "stop"

@@ -23,6 +23,7 @@ OPTIONS = {
 """The option and the variable of each way."""
 _CONSENT = {
     Consent.OPTION: ("--yes -o json", None),
+    Consent.PLAN: ("-o json", None),
     Consent.ABSENT: ("-o json", None),
     Consent.YES: ("", 3 * "yes\n"),
     Consent.NO: ("", 3 * "no\n"),

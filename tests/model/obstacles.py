@@ -12,7 +12,18 @@ from collections.abc import Iterable, Iterator
 from tests.fakes.datacentre.centre import Result
 from tests.fakes.datacentre.controllers import ControllerManager
 from tests.model import facts, output
-from tests.model.commands import CLUSTER_FILES, CONTROL_PLANE, LB, WORKER, Command, Force, Obstacle, Way
+from tests.model.commands import (
+    CLUSTER_FILES,
+    CONTROL_PLANE,
+    ETCD,
+    LB,
+    WORKER,
+    Command,
+    Consent,
+    Force,
+    Obstacle,
+    Way,
+)
 from tests.model.estate import Estate
 from tests.model.invariants import effective_changes, has_resumed_server
 
@@ -35,7 +46,15 @@ _NO_API = "KB_API|KB_UNREACHABLE|KB_NO_CONTROL_PLANE|KB_ETCD_SILENT|quorum"
 
 
 def find(estate: Estate, command: Command) -> list[Obstacle]:
-    finders = (_contradictions, _wrong_machines, _outages, _unfinished_changes, _pending_settings, _cilium)
+    finders = (
+        _contradictions,
+        _wrong_machines,
+        _outages,
+        _unfinished_changes,
+        _pending_settings,
+        _cilium,
+        _many_removals,
+    )
     return [*command.obstacles, *(each for finder in finders for each in finder(estate, command))]
 
 
@@ -148,6 +167,18 @@ def _cilium(estate: Estate, command: Command) -> Iterator[Obstacle]:
         if command.requests.get(each.fact):
             evidence = "encryption|IPv6|podSubnet|nodeAddresses"
             yield Obstacle(f"Cilium does not allow {each.fact.name}", evidence, Force.FORBIDS)
+
+
+def _many_removals(estate: Estate, command: Command) -> Iterator[Obstacle]:
+    if command.name != "up" or command.consent is not Consent.OPTION or command.members is None:
+        return
+    before = command.cluster.members
+    leaving = [
+        role for name, role in before.items() if command.members.get(name) not in (role, CONTROL_PLANE)
+    ]
+    workers = [*before.values()].count(WORKER)
+    if leaving.count(CONTROL_PLANE) + leaving.count(ETCD) > 1 or 2 * leaving.count(WORKER) > workers + 1:
+        yield Obstacle("--yes does not cover so many machines", "--remove")
 
 
 def _pending_settings(estate: Estate, command: Command) -> Iterator[Obstacle]:

@@ -10,12 +10,12 @@ from tests.model import sites
 from tests.model.commands import WORKER, Command, Source, Way
 from tests.model.estate import Estate
 from tests.model.operator import Operator, Rule
-from tests.model.rules import clusters, maintenance, members, recovery, settings
+from tests.model.rules import clusters, maintenance, members, pipeline, recovery, settings
 from tests.model.truth import Cluster
 
 THEMES = [
     [each for each in vars(module).values() if isinstance(each, Rule)]
-    for module in (settings, members, clusters, maintenance, recovery)
+    for module in (settings, members, clusters, maintenance, recovery, pipeline)
 ]
 RULES = [rule for theme in THEMES for rule in theme]
 REPEAT = "pytest --chaos -m chaos -s tests/model/test_sequences.py"

@@ -56,9 +56,10 @@ class Session:
         outcome = self._note(command, result)
         if outcome is Outcome.DECLINED:
             require_none([] if result.code else ["it exited with 0, although it was not confirmed"])
-            require_none(
-                f"without consent: {each.op} {each.subject}" for each in invariants.effective_changes(result)
-            )
+            changes = (
+                () if command.name == "up" else invariants.effective_changes(result)
+            )  # It does the rest.
+            require_none(f"without consent: {each.op} {each.subject}" for each in changes)
         elif outcome is not Outcome.INTERRUPTED and not obstacles.is_already_done(command, result):
             require_none(obstacles.judge(in_the_way, result))
             require_none(hints.bad_advice(self.estate, command, result))
@@ -127,7 +128,7 @@ class Session:
         has_changed = bool(invariants.effective_changes(result))
         if result.code == KILLED:
             outcome = Outcome.INTERRUPTED
-        elif not command.is_confirmed and command.name != "up":  # `up` does all but the removal
+        elif not command.is_confirmed:
             outcome = Outcome.DECLINED
         elif result.code == 0 or obstacles.is_already_done(command, result):
             outcome = Outcome.SUCCEEDED

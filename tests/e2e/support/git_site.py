@@ -53,7 +53,8 @@ class Site:
         cluster["ssh"] = CLUSTER["ssh"] | {"user": self._login["ansible_user"]}
         cluster["artifacts"] = self._inventory["all"]["vars"]["kubeboot_cluster"]["artifacts"]
         cluster["hosts"] = [
-            {"name": each.name, "address": each.address, "role": each.role} for each in self._lab.machines
+            {"name": each.name, "address": each.address, "role": each.role.replace("_", "-")}
+            for each in self._lab.machines
         ]
         keys = (
             (m.address, m.run("cat", "/etc/ssh/ssh_host_ed25519_key.pub").out) for m in self._lab.machines

@@ -16,7 +16,7 @@ PREVIOUS, LATEST = "1.36", "1.37"
 UPGRADE = f"upgrade apply {LATEST}"
 
 
-def _is_one_behind(cluster: Cluster) -> bool:
+def is_one_behind(cluster: Cluster) -> bool:
     return cluster.is_managed and cluster.wanted[facts.VERSION] == {PREVIOUS}
 
 
@@ -29,14 +29,14 @@ def upgrade(op: Operator, cluster: Cluster) -> None:
     op.fleet(UPGRADE, cluster, wants={facts.VERSION: LATEST})
 
 
-@rule("upgrade apply", "upgrade abort", when=_is_one_behind)
+@rule("upgrade apply", "upgrade abort", when=is_one_behind)
 def abort_upgrade(op: Operator, cluster: Cluster) -> None:
     command = upgrade_command(op, cluster)
     if op.execute(command, op.kill_point(command)).code in (0, KILLED):
         op.fleet("upgrade abort", cluster, cluster.members, wants={facts.VERSION: PREVIOUS}, ends=command)
 
 
-@rule("upgrade apply", "upgrade node", when=_is_one_behind)
+@rule("upgrade apply", "upgrade node", when=is_one_behind)
 def upgrade_without_ssh(op: Operator, cluster: Cluster) -> None:
     """Begin on the machines. What is left, such as dedicated etcd machines, is done over SSH."""
     whole = upgrade_command(op, cluster)
