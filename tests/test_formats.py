@@ -18,8 +18,15 @@ def today() -> dict[str, set[str]]:
     return formats.collect()
 
 
+def _with_single_choices(lines: set[str]) -> set[str]:
+    """Return a line for each choice of an option, so that a further choice is no loss."""
+    split = (re.fullmatch(r"(.*?)(?: \[(\w+(?:\|\w+)+)\])?", line).groups("") for line in lines)  # type: ignore[union-attr]
+    return {f"{head} {choice}".strip() for head, choices in split for choice in choices.split("|")}
+
+
 def gone(recorded: set[str], current: set[str]) -> Iterator[tuple[str, str]]:
     """Yield the subject and the item of each missing line. A missing subject stands for all its items."""
+    recorded, current = _with_single_choices(recorded), _with_single_choices(current)
     for subject, _, item in (line.partition(": ") for line in sorted(recorded - current)):
         if not item or subject in current:
             yield subject, item

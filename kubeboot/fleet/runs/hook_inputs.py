@@ -36,7 +36,7 @@ def read_variables(name: str, hook: Hook) -> dict[str, str]:
     if missing := [variable for variable, value in values.items() if not value]:
         raise errors.ConfigInvalid(
             f"hooks.{name}.env lists variables that are unset or empty: {', '.join(missing)}",
-            hint="set them, or skip all hooks with --skip-phases hook",
+            hint="set them, or run the command with a configuration that lacks this hook",
             reason="KB_HOOK",
         )
     return values

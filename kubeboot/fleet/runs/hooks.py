@@ -141,7 +141,7 @@ def find_playbook(name: str, hook: Hook, inventory: Inventory) -> Path:
             break
     raise errors.ConfigInvalid(
         f"hooks.{name}: {problem}",
-        hint="specify a file relative to the current directory or to the inventory",
+        hint="specify a file relative to the Cluster file, the inventory or the current directory",
         reason="KB_HOOK",
     )
 

@@ -148,7 +148,7 @@ def create(result: PlanResult) -> ReviewedPlan:
 
 
 def write(plan: ReviewedPlan, path: str) -> None:
-    with errors.writing(path, "pass another file with --out"):
+    with errors.writing(path, "choose another file for the plan"):
         user_files.replace(path, f"{plan.model_dump_json(by_alias=True, indent=2)}\n".encode())
 
 

@@ -40,7 +40,8 @@ def _all_listed(op: Operator, cluster: Cluster) -> Command:
 def apply_reviewed_plan(op: Operator, cluster: Cluster) -> None:
     command, setting = _all_listed(op, cluster), op.pick(facts.SETTINGS)
     value = op.pick(setting.off) if True in cluster.wanted[setting.fact] else setting.on
-    members = cluster.without(*removable(cluster, WORKER)) if op.chance(0.3) else cluster.members
+    may_remove = setting not in (facts.DUAL_STACK, facts.ENCRYPTION) and op.chance(0.3)
+    members = cluster.without(*removable(cluster, WORKER)) if may_remove else cluster.members
     sources = (dataclasses.replace(command.sources[0], machines=members),)
     settings = setting.document(value)
     _apply_plan(op, dataclasses.replace(command, sources=sources, members=members, settings=settings))
