@@ -119,7 +119,9 @@ def apply_changes(existing: ClusterSpec, requested: ClusterSpec, *, may_recreate
 def _merge_with_local(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
     """Merge the specs. The result still lists the removed settings, so that it can be applied again."""
     merged = merge(without_removed(existing, requested), requested).removing(requested.removed)
-    return merged.model_copy(update={name: getattr(requested, name) for name in _LOCAL})
+    return merged.placed(requested.placement).model_copy(
+        update={name: getattr(requested, name) for name in _LOCAL}
+    )
 
 
 def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
@@ -258,7 +260,7 @@ def joining_spec(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
     """Return the spec for a joining machine: the cluster's, with the fields that a machine may override."""
     merged = _merge_with_local(existing, requested)
     own = {name: getattr(merged, name) for name in (*_LOCAL, *_OVERRIDABLE)}
-    return existing.model_copy(update=own).removing(requested.removed)
+    return existing.model_copy(update=own).placed(requested.placement).removing(requested.removed)
 
 
 def merge(lower: M, upper: M) -> M:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Mapping
-from typing import Literal
+from typing import Any, Literal
 
 from kubeboot.config import containerd
+from kubeboot.config.spec import MachineFile
 from kubeboot.paths import KUBERNETES_DIR
 
 RESOLVED_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
@@ -28,12 +29,29 @@ NODE_ROLES: tuple[Role, ...] = ("control_plane", "worker")
 
 
 @dataclasses.dataclass(frozen=True)
+class PoolSettings:
+    """What a machine's pools and its own entry add up to. Created by `config.pools`."""
+
+    names: tuple[str, ...] = ()
+    """Its pools, from the lowest precedence on."""
+    trusted: frozenset[str] = frozenset()
+    """Those into which the user's own list puts it."""
+    kubelet: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    sysctls: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    modules: tuple[str, ...] = ()
+    packages: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
+    files: tuple[MachineFile, ...] = ()
+
+
+@dataclasses.dataclass(frozen=True)
 class NodeSettings:
     """The settings that steps need about their machine. Created by `plans.node_settings`."""
 
     name: str
     address: str
     role: Role
+    pools: PoolSettings = dataclasses.field(default=PoolSettings(), kw_only=True, hash=False)
     ipv6_address: str = ""
     """The Node's second address in a dual-stack cluster."""
     other_addresses: tuple[str, ...] = ()

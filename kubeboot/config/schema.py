@@ -151,6 +151,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "join tokens can read them, so keep passwords in files",
     "ClusterSpec.addons": "the enabled addons by name, each with its options; see [addons.md](addons.md)",
     "ClusterSpec.addonTemplates": "user-defined addons",
+    "ClusterSpec.pools": "the settings of some machines, by the pool's name; see [pools.md](pools.md)",
     "ClusterSpec.node": "settings of the machine that the command runs on",
     "Networking.podNetwork": "the pod network; with `none` you install one yourself; cannot be changed later",
     "Networking.kubeProxy": "whether to run kube-proxy; set it to false if your own pod network implements "
@@ -204,6 +205,25 @@ DESCRIPTIONS: Mapping[str, str] = {
     "HostEntry.labels": "labels of the machine's Node",
     "HostEntry.taints": "taints of the machine's Node; default: the taints of its role",
     "HostEntry.criSocket": "the socket of a user-managed container runtime; default: `node.criSocket`",
+    "HostEntry.pools": "the machine's pools, of which a later one takes precedence",
+    "MachineSettings.kubelet": "fields of KubeletConfiguration, which override the cluster's",
+    "MachineSettings.sysctls": "kernel parameters, such as `vm.max_map_count`",
+    "MachineSettings.modules": "kernel modules to load, also after a reboot",
+    "MachineSettings.packages": "packages to install, which needs `--install-packages`",
+    "MachineSettings.services": "systemd units to enable and start",
+    "MachineSettings.files": "files to write",
+    "Pool.labels": "labels of the pool's Nodes",
+    "Pool.taints": "taints of the pool's Nodes, in addition to those of their role",
+    "Pool.maxUnavailable": "how many of the pool's machines maintenance disrupts at once: a number or a "
+    "percentage",
+    "Pool.healthCheck": "a shell command that must succeed before each of the pool's machines is disrupted",
+    "MachineFile.path": "the absolute path on the machine",
+    "MachineFile.content": "the file's text, which is not secret",
+    "MachineFile.fromFile": "a file on the workstation with the content, which is secret",
+    "MachineFile.fromEnv": "a variable on the workstation with the content, which is secret",
+    "MachineFile.mode": 'the permissions; default: `"0644"` for `content`, and otherwise `"0600"`',
+    "MachineFile.owner": "the user and group",
+    "MachineFile.restart": "a systemd unit to restart when the file changes",
     "SshOptions.host": "name or address to connect to; default: `address`, else the name",
     "SshOptions.user": "the user to log in as; users other than root need sudo",
     "SshOptions.port": "SSH port",
@@ -352,4 +372,5 @@ DESCRIPTIONS: Mapping[str, str] = {
 
 def describe_field(model: str, field: str) -> str:
     """Return the description of a field. Raise KeyError if it has none."""
-    return DESCRIPTIONS.get(f"{model}.{field}") or DESCRIPTIONS[f"Component.{field}"]
+    base = "MachineSettings" if model in ("HostEntry", "Pool") else "Component"
+    return DESCRIPTIONS.get(f"{model}.{field}") or DESCRIPTIONS[f"{base}.{field}"]

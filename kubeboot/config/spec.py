@@ -269,7 +269,52 @@ _SSH_NAMES = {
 }
 
 
-class HostEntry(Model):
+class MachineFile(Model):
+    """A file on a machine. It needs exactly one of `content`, `fromFile` and `fromEnv`."""
+
+    path: str
+    content: str | None = Field(default=None, repr=False)
+    from_file: str | None = None
+    from_env: str | None = None
+    mode: str | None = None
+    owner: str = "root:root"
+    restart: str | None = None
+
+
+class MachineSettings(Model):
+    """What both a pool and a host can set, apart from labels and taints."""
+
+    kubelet: ComponentDocument = {}
+    sysctls: dict[str, str | int] = {}
+    modules: tuple[str, ...] = ()
+    packages: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
+    files: tuple[MachineFile, ...] = ()
+
+
+class Pool(MachineSettings):
+    """The settings of some machines. A pool that is given replaces the stored one as a whole."""
+
+    labels: dict[str, str] = {}
+    taints: tuple[Taint, ...] = ()
+    max_unavailable: int | str | None = None
+    health_check: str | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class Placement:
+    """The pools of one machine, and its own settings."""
+
+    is_listed: bool = False
+    """Whether the user's own list has the machine. If not, it only claims to be in `all` and its role."""
+    listed: tuple[str, ...] = ()
+    """The pools into which that list puts it."""
+    claimed: tuple[str, ...] = ()
+    """The pools that only the machine itself names."""
+    own: MachineSettings = dataclasses.field(default=MachineSettings(), hash=False)
+
+
+class HostEntry(MachineSettings):
     """A machine of the cluster. `address` is the address at which the other machines reach it."""
 
     name: str
@@ -279,6 +324,13 @@ class HostEntry(Model):
     labels: dict[str, str] = {}
     taints: tuple[Taint, ...] | None = None
     cri_socket: str | None = None
+    pools: tuple[str, ...] = ()
+
+    @property
+    def placement(self) -> Placement:
+        """Return the machine's pools, and the settings that a pool could have too."""
+        own = self.model_fields_set & MachineSettings.model_fields.keys()
+        return Placement(True, self.pools, (), MachineSettings(**{name: getattr(self, name) for name in own}))
 
     @property
     def node(self) -> NodeOptions:
@@ -554,6 +606,7 @@ class Notation:
     """The settings that were taken out because they have `***` in place of a secret."""
     beside: frozenset[tuple[str | int, ...]] = dataclasses.field(default=frozenset(), compare=False)
     """The paths that only flags, variables and files without `complete: true` set."""
+    placement: Placement = dataclasses.field(default=Placement(), compare=False)
 
 
 class ClusterSpec(Model):
@@ -595,6 +648,7 @@ class ClusterSpec(Model):
     addons: dict[str, ComponentDocument] = {}
     addon_templates: AddonTemplates = AddonTemplates()
     node: NodeOptions = NodeOptions()
+    pools: dict[str, Pool] = {}
     ssh: SshDefaults = SshDefaults()
     hosts: tuple[HostEntry, ...] = ()
     hooks: Hooks = Hooks()
@@ -616,6 +670,15 @@ class ClusterSpec(Model):
         copy = self.model_copy()
         copy._notation = dataclasses.replace(notation, **changes)
         return copy
+
+    @property
+    def placement(self) -> Placement:
+        """Return the pools of the machine that `node` describes."""
+        return self._notation.placement
+
+    def placed(self, placement: Placement) -> ClusterSpec:
+        """Return the spec for a machine with these pools."""
+        return self.written_with(self._notation, placement=placement)
 
     @property
     def leaves_patch_open(self) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.config.node import ROLES, Role
 from kubeboot.config.problems import Problem
-from kubeboot.config.spec import ClusterSpec, HostEntry, NodeOptions
+from kubeboot.config.spec import ClusterSpec, HostEntry, NodeOptions, Placement
 from kubeboot.config.syntax import parse_ip
 from kubeboot.inventory.kubespray import Translated
 from kubeboot.quoting import arg
@@ -69,6 +69,7 @@ class Machine:
     """The machine's address within the cluster."""
     node: NodeOptions = dataclasses.field(default=NodeOptions(), hash=False)
     """The machine's own settings, which override the section `node` of the Cluster file."""
+    placement: Placement = dataclasses.field(default=Placement(is_listed=True), kw_only=True, hash=False)
     bundle: str | None = None
     """The path of the machine's own copy of the bundle."""
     node_name: str | None = None
@@ -352,6 +353,7 @@ def from_host(entry: HostEntry, written: Mapping[str, str]) -> Machine:
         ),
         address=entry.address,
         node=entry.node,
+        placement=entry.placement,
     )
 
 

@@ -7,7 +7,7 @@ import ipaddress
 import re
 
 from kubeboot import errors, timeouts
-from kubeboot.config import cri, derived, endpoint, memory, node_cidrs, versions
+from kubeboot.config import cri, derived, endpoint, memory, node_cidrs, pools, versions
 from kubeboot.config.node import NODE_ROLES, OWN_RESOLV_CONF, RESOLVED_RESOLV_CONF, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Nic, is_reachable_by_pods
@@ -38,6 +38,7 @@ def derive(
         name=valid_node_name(spec.node.name or facts.hostname),
         address=chosen,
         role=role,
+        pools=pools.resolve(spec, role),
         ipv6_address=ipv6_address,
         other_addresses=(ipv6_address,) if ipv6_address else (),
         interface=next((nic.name for nic in facts.nics if chosen in _hosts(nic)), ""),

@@ -37,7 +37,8 @@ def machine_spec(spec: ClusterSpec, machine: Machine) -> ClusterSpec:
     node = spec.node.model_copy(update=own)
     removed = (("node", "labels", name) for name in machine.removed_labels)
     dropped = (("node", *path[2:]) for path in spec.removed if path[:2] == ("hosts", machine.name))
-    return spec.model_copy(update={"node": node}).removing((*spec.removed, *removed, *dropped))
+    own_spec = spec.model_copy(update={"node": node}).placed(machine.placement)
+    return own_spec.removing((*spec.removed, *removed, *dropped))
 
 
 def with_requested_spec(

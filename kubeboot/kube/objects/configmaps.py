@@ -33,6 +33,7 @@ _STORED_ELSEWHERE: Mapping[str, Any] = {
     "cluster_id": True,
     "complete": True,
     "node": True,
+    "pools": True,
     "ssh": True,
     "hosts": True,
     "hooks": True,
