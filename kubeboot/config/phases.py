@@ -9,6 +9,7 @@ from kubeboot.config.problems import Problem, did_you_mean
 GROUPS: Mapping[str, str] = {
     "preflight": "the checks before anything is changed",
     "kernel": "kernel modules and sysctls",
+    "pool": "the packages, modules, sysctls, files and services of the machine's pools",
     "runtime": "containerd, runc and the CNI plugins",
     "crictl": "crictl and its configuration",
     "images": "container images",

@@ -25,6 +25,7 @@ GROUPS: Mapping[str, Part] = {
             "kubelet",
             "load-balancer",
             "node",
+            "pool",
             "runtime",
             "virtual-ip",
         ),

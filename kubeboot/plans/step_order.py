@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.credentials import admin_group
-from kubeboot.components.node import data_locations, removed_settings, user_data_protection
+from kubeboot.components.node import data_locations, pool_steps, removed_settings, user_data_protection
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 
 IMAGES = {
@@ -24,6 +24,8 @@ AFTER_DESCRIPTION = frozenset({*IMAGES, "etcd/data-dir"})
 """Steps whose result a rerun with other settings would not replace, so the settings are recorded first."""
 
 KUBELET = "kubelet/service"
+AFTER_POOLS = frozenset({KUBELET, "etcd/turn"})
+"""Pods may need what the pools provide, and a machine that cannot get it must not become an etcd member."""
 HOUSEKEEPING = frozenset(
     {
         "renewal/timer",
@@ -83,6 +85,8 @@ def _before(step: Step, step_ids: set[str]) -> frozenset[str]:
     requirements = {image, "images/pause"} if image else set()
     if step.id == KUBELET:
         requirements.add(user_data_protection.STEP_ID)
+    if step.id in AFTER_POOLS:
+        requirements.update(each for each in step_ids if each.startswith(pool_steps.ON_MACHINE))
     if step.id in AFTER_DESCRIPTION:
         requirements.add(cluster_description.STEP_ID)
     return frozenset({"trees/"} if needs_directories else ()) | frozenset(requirements & step_ids)

@@ -27,6 +27,7 @@ PHASES = (
         (
             "trees",
             "kernel",
+            "pool",
             "packet-rules",
             "ports",
             "artifacts",
