@@ -6,6 +6,7 @@ PKI_DIR = f"{KUBERNETES_DIR}/pki"
 ADMIN_CONF = f"{KUBERNETES_DIR}/admin.conf"
 SUPER_ADMIN_CONF = f"{KUBERNETES_DIR}/super-admin.conf"
 KUBELET_CONF = f"{KUBERNETES_DIR}/kubelet.conf"
+POOL_RECORD = f"{KUBERNETES_DIR}/kubeboot-pools.json"
 
 KUBELET_DIR = "/var/lib/kubelet"
 KUBELET_PODS_DIR = f"{KUBELET_DIR}/pods"

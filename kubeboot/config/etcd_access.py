@@ -162,16 +162,14 @@ def with_local_etcd(spec: ClusterSpec) -> ClusterSpec:
 
 def with_etcd_settings(requested: ClusterSpec, existing: ClusterSpec) -> ClusterSpec:
     """Return the requested settings for etcd machines, with all other settings from `existing`."""
-    others = ClusterSpec.model_fields.keys() - {*_SHARED, *_PER_MACHINE, "node"}
+    others = ClusterSpec.model_fields.keys() - {*_SHARED, *_PER_MACHINE, "node", "pools"}
     return with_local_etcd(requested).model_copy(update={name: getattr(existing, name) for name in others})
 
 
 def with_machine_settings(machine: ClusterSpec, cluster: ClusterSpec) -> ClusterSpec:
     """Return the etcd machines' shared settings, with this machine's own settings and removals applied."""
-    own = {
-        name: getattr(machine, name) for name in (*_PER_MACHINE, "node") if name in machine.model_fields_set
-    }
-    aliases = {ClusterSpec.model_fields[name].alias for name in _PER_MACHINE}
-    return cluster.model_copy(update=own).removing(
-        tuple(path for path in machine.removed if path[0] in aliases)
-    )
+    names = (*_PER_MACHINE, "pools")
+    own = {name: getattr(machine, name) for name in (*names, "node") if name in machine.model_fields_set}
+    aliases = {ClusterSpec.model_fields[name].alias for name in names}
+    removed = tuple(path for path in machine.removed if path[0] in aliases)
+    return cluster.model_copy(update=own).placed(machine.placement).removing(removed)

@@ -42,6 +42,9 @@ class PoolSettings:
     packages: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
     files: tuple[MachineFile, ...] = ()
+    """Those that only the cluster or the machine has declared have neither content nor another source."""
+    withheld: tuple[str, ...] = ()
+    """The paths of its pools' files that it does not get, because it only claims those pools."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -52,6 +55,7 @@ class NodeSettings:
     address: str
     role: Role
     pools: PoolSettings = dataclasses.field(default=PoolSettings(), kw_only=True, hash=False)
+    has_pool_record: bool = dataclasses.field(default=False, kw_only=True)
     ipv6_address: str = ""
     """The Node's second address in a dual-stack cluster."""
     other_addresses: tuple[str, ...] = ()

@@ -5,7 +5,7 @@ A setting with a placeholder is taken out of the configuration, so it keeps its 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from typing import Any
 
 from kubeboot.config import derived, removals, url_credentials
@@ -15,12 +15,16 @@ from kubeboot.config.secret_settings import HIDDEN
 from kubeboot.config.spec import ClusterSpec, tuples_to_lists
 
 _HINT = f"write the real values in place of `{HIDDEN}`"
+_MARKERS = ("content", "healthCheck")
+"""In these fields of pools and hosts, the asterisks are `spec.NOT_STORED`, and stay."""
 
 
-def are_in(value: object) -> bool:
-    """Return whether the value has a placeholder, at any depth."""
-    if isinstance(value, dict | list | tuple):
-        return any(map(are_in, value.values() if isinstance(value, dict) else value))
+def are_in(value: object, ignored: Container[str] = ()) -> bool:
+    """Return whether the value has a placeholder, at any depth, other than in the ignored fields."""
+    if isinstance(value, dict):
+        return any(are_in(inner, ignored) for key, inner in value.items() if key not in ignored)
+    if isinstance(value, list | tuple):
+        return any(are_in(inner, ignored) for inner in value)
     return value == HIDDEN or HIDDEN in url_credentials.find(value)
 
 
@@ -29,9 +33,9 @@ def extract(layer: Layer) -> tuple[Layer, dict[FieldPath, Any]]:
 
     def find(data: Mapping[str, Any], at: FieldPath) -> Iterator[tuple[FieldPath, Any]]:
         for key, value in data.items():
-            if isinstance(value, dict) and not removals.has_required_fields((*at, key)):
+            if isinstance(value, dict) and at != ("pools",) and not removals.has_required_fields((*at, key)):
                 yield from find(value, (*at, key))
-            elif are_in(value):
+            elif are_in(value, _MARKERS if (*at, key)[0] in ("pools", "hosts") else ()):
                 yield (*at, key), tuples_to_lists(value)
 
     found = dict(find(layer.data, ()))

@@ -31,7 +31,12 @@ _NO_PASSWORD = re.compile(r"(?i)|true|false|[/$].*")
 """An empty value, a switch, a path or a reference to a variable."""
 _STRUCTURE = frozenset({"apiVersion", "kind", "name", "namespace", "op", "path", "from", "$patch"})
 """The fields of a patch that say what it changes."""
-_SECRET_FIELDS = (("extraEnvs", "value"), ("patches", "patch"), ("snapshots", "command"))
+_SECRET_FIELDS = (
+    ("extraEnvs", "value"),
+    ("patches", "patch"),
+    ("snapshots", "command"),
+    ("pools", "healthCheck"),
+)
 _SECRET_KIND = re.compile(r"""\bkind["']?\s*:[^\n,}]*\bSecret\b|\bstringData\b""")
 _NETWORK_ADDONS = frozenset(each.addon for each in TRAITS.values())
 _SWITCHES = (addons.ENABLED, addons.MANAGED, addons.MANAGER)

@@ -269,6 +269,10 @@ _SSH_NAMES = {
 }
 
 
+NOT_STORED = "***"
+"""Stands for a file's `content` and a pool's `healthCheck` in what a cluster stores and prints."""
+
+
 class MachineFile(Model):
     """A file on a machine. It needs exactly one of `content`, `fromFile` and `fromEnv`."""
 
@@ -279,6 +283,11 @@ class MachineFile(Model):
     mode: str | None = None
     owner: str = "root:root"
     restart: str | None = None
+
+    @property
+    def has_source(self) -> bool:
+        """If not, the file is only known to be declared: its content, mode and owner must stay as is."""
+        return bool(self.from_file or self.from_env or self.content not in (None, NOT_STORED))
 
 
 class MachineSettings(Model):
@@ -300,6 +309,11 @@ class Pool(MachineSettings):
     max_unavailable: int | str | None = None
     health_check: str | None = None
 
+    @property
+    def check_command(self) -> str | None:
+        """Return the health check's command; None if there is no check, or the cluster only knows of one."""
+        return None if self.health_check == NOT_STORED else self.health_check
+
 
 @dataclasses.dataclass(frozen=True)
 class Placement:
@@ -312,6 +326,10 @@ class Placement:
     claimed: tuple[str, ...] = ()
     """The pools that only the machine itself names."""
     own: MachineSettings = dataclasses.field(default=MachineSettings(), hash=False)
+    kept: tuple[str, ...] = ()
+    """The paths of the files that the machine says it has been given. It keeps them, but gets no content."""
+    is_complete: bool = dataclasses.field(default=False, compare=False)
+    """Whether this replaces what the machine has recorded, as a host's entry does."""
 
 
 class HostEntry(MachineSettings):
@@ -330,7 +348,8 @@ class HostEntry(MachineSettings):
     def placement(self) -> Placement:
         """Return the machine's pools, and the settings that a pool could have too."""
         own = self.model_fields_set & MachineSettings.model_fields.keys()
-        return Placement(True, self.pools, (), MachineSettings(**{name: getattr(self, name) for name in own}))
+        settings = MachineSettings(**{name: getattr(self, name) for name in own})
+        return Placement(True, self.pools, own=settings, is_complete=True)
 
     @property
     def node(self) -> NodeOptions:

@@ -35,6 +35,12 @@ def check_label(name: str) -> str | None:
     return "must consist of lower-case letters, digits and `-`, and must not begin or end with `-`"
 
 
+def check_pool_name(text: str) -> str | None:
+    """Return why this is not the name of a pool, which also names a group and a file."""
+    is_valid = re.fullmatch(r"[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?", text)
+    return None if is_valid else "is not a pool's name: use up to 63 lower-case letters, digits, `-` and `_`"
+
+
 def check_subdomain(name: str) -> str | None:
     """Check an RFC 1123 subdomain, which consists of labels separated by dots."""
     if len(name) > 253:

@@ -393,6 +393,8 @@ class Facts:
     """The kubelet has a kubeconfig."""
     kept_containerd: str = ""
     """The first line of `config.containerd.KEPT`."""
+    pool_record: str = dataclasses.field(default="", repr=False)
+    """The first line of `paths.POOL_RECORD`."""
     cri_socket: str = ""
     """The endpoint of the runtime with which kubeboot has set up the machine; empty if it has not."""
     kubelet_certificate: str = dataclasses.field(default="", repr=False)
@@ -471,6 +473,7 @@ def _facts(fields: _Fields) -> Facts:
         cgroup_v2="cgroup_v2" in fields,
         joined="joined" in fields,
         kept_containerd=_last(fields, "kept_containerd"),
+        pool_record=_last(fields, "pool_record"),
         kubelet_certificate="".join(fields.get("kubelet_certificate", ())),
         cri_socket=_last(fields, "cri_socket") or _word(fields, "kubelet_endpoint", 1).strip("\"'"),
         init=_last(fields, "init"),

@@ -69,7 +69,7 @@ class Machine:
     """The machine's address within the cluster."""
     node: NodeOptions = dataclasses.field(default=NodeOptions(), hash=False)
     """The machine's own settings, which override the section `node` of the Cluster file."""
-    placement: Placement = dataclasses.field(default=Placement(is_listed=True), kw_only=True, hash=False)
+    placement: Placement = dataclasses.field(default=Placement(), kw_only=True, compare=False)
     bundle: str | None = None
     """The path of the machine's own copy of the bundle."""
     node_name: str | None = None

@@ -19,7 +19,9 @@ from kubeboot.config import (
     node_cidrs,
     own_address,
     placeholders,
+    pools,
     removals,
+    stored_pools,
 )
 from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings, Role
@@ -191,6 +193,8 @@ def resolve_machine(
 
     `spec` is the result of `resolve_cluster`. `stored`: the cluster's settings, if this run may change them.
     """
+    recorded = stored_pools.parse_record(machine.facts.pool_record).placement
+    spec = spec.placed(pools.over_recorded(spec.placement, recorded, machine.role))
     existing, keeps_taints, requested_labels = machine.node, False, spec.node.labels
     former_taints: tuple[tuple[str, str, str], ...] = ()
     if existing is not None:
@@ -214,6 +218,7 @@ def resolve_machine(
     applied = machine.applied or (existing.applied if existing else None)
     return spec, dataclasses.replace(
         node,
+        has_pool_record=bool(machine.facts.pool_record),
         keeps_taints=keeps_taints,
         was_single=any(each.single for each in (stored, applied) if each) and not spec.single,
         former_taints=former_taints,

@@ -18,7 +18,7 @@ from kubeboot.artifacts import sources
 from kubeboot.components.credentials import certificates
 from kubeboot.components.etcd import client_certificate, etcd_machine, local_member, member_wait
 from kubeboot.components.etcd.local_member import LocalMember
-from kubeboot.config import destinations, etcd_access, existing_cluster
+from kubeboot.config import destinations, etcd_access, existing_cluster, stored_pools
 from kubeboot.config.etcd_access import EtcdAccess, EtcdInvitation
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -94,7 +94,7 @@ def resolve_settings(
     """
     spec = local_spec if invited is None else etcd_access.with_machine_settings(local_spec, invited.spec)
     if facts.uid == 0:
-        spec = merge_existing_settings(host, spec)
+        spec = merge_existing_settings(host, spec, pool_record=facts.pool_record)
         defaults = _existing_node_options(host, facts)
         options = {name: getattr(spec.node, name) or value for name, value in defaults.items()}
         spec = spec.model_copy(update={"node": spec.node.model_copy(update=options)})
@@ -106,7 +106,9 @@ def resolve_settings(
     return settings.resolve_machine(spec, machine)
 
 
-def merge_existing_settings(host: HostView, spec: ClusterSpec, *, upgrading: bool = False) -> ClusterSpec:
+def merge_existing_settings(
+    host: HostView, spec: ClusterSpec, *, upgrading: bool = False, pool_record: str = ""
+) -> ClusterSpec:
     """Apply the spec to the existing etcd settings. Raise ConfigInvalid if it changes an immutable one.
 
     `upgrading`: the version may change.
@@ -114,6 +116,7 @@ def merge_existing_settings(host: HostView, spec: ClusterSpec, *, upgrading: boo
     existing = batch_reads.fetch_and_read(host, lambda: etcd_machine.read_description(host))
     if existing is None:
         return spec
+    existing = stored_pools.with_recorded(existing, pool_record)
     if upgrading:
         existing = existing.model_copy(update={"kubernetes_version": spec.kubernetes_version})
     return existing_cluster.apply_changes(existing, etcd_access.with_etcd_settings(spec, existing))

@@ -18,7 +18,7 @@ from kubeboot.components.kubelet.config import LOCAL_LB, parse_flags, parse_kube
 from kubeboot.components.load_balancer.haproxy import BASE_CONFIG, read_api_servers
 from kubeboot.components.network import restricted_ports, wireguard
 from kubeboot.components.runtime import containerd
-from kubeboot.config import existing_cluster, memory, security, versions
+from kubeboot.config import existing_cluster, memory, security, stored_pools, versions
 from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -27,7 +27,7 @@ from kubeboot.kube.clients import readiness
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster, own_node
 from kubeboot.kube.objects.cluster import NodeInfo
-from kubeboot.paths import MANIFEST_DIR, PKI_DIR
+from kubeboot.paths import MANIFEST_DIR, PKI_DIR, POOL_RECORD
 from kubeboot.pki import addresses
 from kubeboot.plans.settings import ExistingNode
 from kubeboot.unknown import Unknown
@@ -59,9 +59,15 @@ def read_published_spec(api: Api) -> ClusterSpec | None:
 
 def read_local_spec(host: HostView) -> ClusterSpec | None:
     """Return the spec in this control plane's own files, or None if it has no cluster yet."""
-    return batch_reads.fetch_and_read(
-        host, lambda: cluster_description.read_description(host) or _spec_from_manifests(host)
-    )
+
+    def read() -> ClusterSpec | None:
+        _, record = batch_reads.read_together(
+            (lambda: host.read(cluster_description.PATH), lambda: host.read(POOL_RECORD))
+        )
+        spec = cluster_description.read_description(host) or _spec_from_manifests(host)
+        return spec and stored_pools.with_recorded(spec, record)
+
+    return batch_reads.fetch_and_read(host, read)
 
 
 def has_authority(host: HostView) -> bool:

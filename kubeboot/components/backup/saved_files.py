@@ -21,7 +21,7 @@ from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
-from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
+from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR, POOL_RECORD
 from kubeboot.pki import sealed
 from kubeboot.pki.profiles import AUTHORITIES
 from kubeboot.steps import files
@@ -85,7 +85,8 @@ def configured(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
 def optional(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
     """Return the files that a backup contains if the machine has them, apart from PATTERNS and MANIFESTS."""
     offline = ca_keys(spec) if node.role == "control_plane" else ()
-    return (*offline, cluster_description.PATH, *configured(spec, node))
+    pools = (POOL_RECORD,) if spec.pools else ()
+    return (*offline, cluster_description.PATH, *pools, *configured(spec, node))
 
 
 def encryption_config(spec: ClusterSpec) -> str:

@@ -6,10 +6,12 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from kubeboot import render
 from kubeboot.components.credentials import admin_group
 from kubeboot.components.credentials.certificates import CA
 from kubeboot.components.kubelet import search_domains
 from kubeboot.components.network import restricted_ports
+from kubeboot.config import stored_pools
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View, recast
 from kubeboot.engine.values import Values
@@ -47,13 +49,27 @@ class EnsureClusterInfo(objects.EnsureObject):
 class StoreSettings(objects.EnsureObject):
     """ConfigMap kubeboot-config. A new cluster first records its search domains for the Nodes that join."""
 
+    pools: str | None = dataclasses.field(default=None, repr=False)
+
+    def _compare(self, view: View, obj: Object) -> Check:
+        found = super()._compare(view, obj)
+        if not isinstance(found, Ok) or self._has_pools(view.api.get(*objects.object_key(obj))):
+            return found
+        return Drift(f"change {objects.describe_object(obj)}: data.{configmaps.POOLS_KEY}", "change")
+
+    def _has_pools(self, live: Object | None) -> bool:
+        return ((live or {}).get("data") or {}).get(configmaps.POOLS_KEY) == self.pools
+
     def apply(self, target: Target, values: Values) -> None:
         shared = ("v1", "ConfigMap", configmaps.KUBELET)
-        is_new = target.api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM) is None
-        if is_new and target.api.get(*shared, rbac.KUBE_SYSTEM):
+        live = target.api.get(*objects.object_key(self.obj))
+        if live is None and target.api.get(*shared, rbac.KUBE_SYSTEM):
             record = {DROPPED_DOMAINS_ANNOTATION: " ".join(search_domains.read_dropped(target.host))}
             target.api.patch_merge(*shared, {"metadata": {"annotations": record}}, rbac.KUBE_SYSTEM)
         super().apply(target, values)
+        if not self._has_pools(live):
+            patch = {"data": {configmaps.POOLS_KEY: self.pools}}
+            target.api.patch_merge("v1", "ConfigMap", configmaps.KUBEBOOT, patch, rbac.KUBE_SYSTEM)
 
 
 class RemoveEnvironment(objects.ApiStep):
@@ -95,6 +111,7 @@ def steps(
     kubeadm, kubelet, own = (
         _object_step(obj, (*requires, *proven, *before_settings)) for obj in settings_objects
     )
+    pools = render.dump(stored_pools.document(spec.pools)) if spec.pools else None
     has_balancers = spec.load_balancer.mode == "machines"
     balancers = (load_balancers.CONFIG_MAP, *rbac.load_balancer_objects()) if has_balancers else ()
     return (
@@ -104,7 +121,7 @@ def steps(
         *(environment_steps or (no_environment,)),
         kubeadm,
         kubelet,
-        dataclasses.replace(recast(own, StoreSettings), after=own.after | {kubelet.id}),
+        dataclasses.replace(recast(own, StoreSettings), after=own.after | {kubelet.id}, pools=pools),
         EnsureClusterInfo(
             id="cluster/info",
             title=f"Apply ConfigMap {rbac.KUBE_PUBLIC}/{configmaps.CLUSTER_INFO}",

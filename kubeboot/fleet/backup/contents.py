@@ -21,7 +21,7 @@ from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.components.runtime.containerd import KUBELET_CREDENTIALS
-from kubeboot.config import own_address
+from kubeboot.config import own_address, stored_pools
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView
@@ -33,6 +33,7 @@ from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import unfinished_changes
 from kubeboot.kube.records.change_record import ChangeRecord
+from kubeboot.paths import POOL_RECORD
 from kubeboot.pki import build, pem, stored_secret
 from kubeboot.steps.restarts import INPUTS_ANNOTATION
 
@@ -204,7 +205,7 @@ def _read_spec(api: ApiView, files: Mapping[str, SavedFile]) -> ClusterSpec:
     if api.get("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM) is None:
         if described is None:
             raise ValueError("it contains no configuration of a cluster that kubeboot manages")
-        return described
+        return stored_pools.with_recorded(described, files.get(POOL_RECORD, SavedFile(b"")).data)
     spec = cluster.cluster_spec(api)
     if described is None or api.get("v1", "Secret", environment.ENVIRONMENT_SECRET, KUBE_SYSTEM):
         return spec

@@ -13,7 +13,7 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
-from kubeboot.config import cri, syntax, workstation_paths
+from kubeboot.config import cri, stored_pools, syntax, workstation_paths
 from kubeboot.config.spec import NodeOptions, Taint
 from kubeboot.inventory import host_keys, model
 from kubeboot.inventory.host_keys import KnownHostsLines
@@ -124,7 +124,7 @@ def _without_sizes(catalog: Catalog) -> Catalog:
 
 
 # Write access to the Secret must not control what a workstation executes. The Secret therefore specifies only
-# where a machine is and what its role is, and nothing else is read from it.
+# where a machine is and what its role and its pools are, and nothing else is read from it.
 
 OPTIONS: Mapping[str, Callable[[str], bool]] = {"proxyjump": model.is_jump, "hostkeyalias": model.is_host}
 """The ssh options that specify where a machine is, each with the check for its value."""
@@ -204,6 +204,7 @@ def _data(machine: Machine) -> dict[str, Any]:
     access, node = machine.access, machine.node
     joined = {"machine_id": machine.machine_id, "member_name": machine.member_name}
     joined |= {"node_uid": machine.node_uid} if machine.node_uid else {}
+    placement = stored_pools.entry(machine.placement)
     return {
         "name": machine.name,
         "roles": sorted(GROUPS[role] for role in machine.roles),
@@ -213,6 +214,7 @@ def _data(machine: Machine) -> dict[str, Any]:
         "bundle": machine.bundle,
         "node_name": machine.node_name,
         **({"cri_socket": node.cri_socket} if node.cri_socket else {}),
+        **({"placement": placement} if placement else {}),
         **(joined if machine.machine_id else {}),
         "access": {
             "host": access.host or (machine.address if access.local else None),
@@ -265,6 +267,7 @@ def _machine(data: Mapping[str, Any]) -> Machine:
         node=NodeOptions(
             labels=dict(data["labels"]), taints=taints, cri_socket=_cri_socket(data.get("cri_socket"))
         ),
+        placement=stored_pools.parse_entry(data.get("placement", {})),
         bundle=data.get("bundle"),
         node_name=_node_name(data.get("node_name")),
         machine_id=str(data.get("machine_id", "")),

@@ -151,6 +151,7 @@ class TaskFactory:
         is_member = machine.name in etcd.members and etcd.invitation is not None
         spec, node = self._settings(machine, None, hosts[0] if hosts else None, is_running=is_member)
         merged = etcd_member.merge_existing_settings(machine.view(), spec, upgrading=self.upgrading)
+        merged = merged.model_copy(update={"pools": spec.pools})
         spec = _with_pod_network(etcd_access.with_machine_settings(spec, merged), spec)
         plan = self._complete(
             machine,

@@ -13,6 +13,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 import pydantic
 
 from kubeboot import clocks, errors, malformed, read_only, render
+from kubeboot.config import stored_pools
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import administrators, rbac
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
@@ -29,7 +30,9 @@ NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
 IDENTITY_ANNOTATION = "kubeboot.io/cluster-id"
 DROPPED_DOMAINS_ANNOTATION = "kubeboot.io/dropped-search-domains"
 """On ConfigMap kubelet-config. It is no setting, because an earlier release refuses unknown settings."""
-_NEVER_READ = ("apiVersion", "kind", "clusterID", "complete", "node", "ssh", "hosts", "hooks", "addons")
+_NEVER_READ = (
+    "apiVersion", "kind", "clusterID", "complete", "node", "ssh", "hosts", "hooks", "addons", "pools",
+)  # fmt: skip
 _PARTLY_READ: Mapping[str, Callable[[str, object], bool]] = {
     "artifacts": lambda key, value: (
         key in ("imageRepository", "versions") or (key, value) == ("delivery", "auto")
@@ -197,7 +200,8 @@ def _read_settings(api: ApiView) -> Object | None:
 
 def _stored_spec(config_map: Object | None, api: ApiView) -> ClusterSpec:
     text = _value(config_map, configmaps.KUBEBOOT, configmaps.KUBEBOOT_KEY)
-    spec = environment.with_values(parse_spec(text, f"ConfigMap {configmaps.KUBEBOOT}"), api)
+    pools = (config_map or {})["data"].get(configmaps.POOLS_KEY, "")
+    spec = environment.with_values(parse_spec(text, f"ConfigMap {configmaps.KUBEBOOT}", pools), api)
     return addon_records.with_enabled(spec, api)
 
 
@@ -212,11 +216,13 @@ def _value(config_map: Object | None, name: str, key: str) -> str:
     return str(text)
 
 
-def parse_spec(text: str, source: str) -> ClusterSpec:
+def parse_spec(text: str, source: str, pools: str = "") -> ClusterSpec:
     """Parse a stored spec. It was validated when it was written, so the rules for input do not run again."""
     try:
         fields = documents.stored_settings(_without_local_fields(dict(render.load_untrusted(text))))
-        return ClusterSpec.model_validate_json(json.dumps(fields), by_alias=True, by_name=False)
+        spec = ClusterSpec.model_validate_json(json.dumps(fields), by_alias=True, by_name=False)
+        section = stored_pools.parse(render.load_untrusted(pools)) if pools else None
+        return spec.model_copy(update={"pools": section}) if section else spec
     except malformed.SYMPTOMS as error:
         raise errors.ConfigInvalid(
             f"this version of kubeboot cannot read {source}: {_first_problem(error)}",

@@ -24,6 +24,8 @@ FLEET = "kubeboot-fleet"
 KUBEADM_KEY = "ClusterConfiguration"
 KUBELET_KEY = "kubelet"
 KUBEBOOT_KEY = "cluster.yaml"
+POOLS_KEY = "pools.yaml"
+"""In ConfigMap kubeboot-config. It is patched in, so that an earlier release neither reads nor removes it."""
 CLUSTER_INFO_KEY = "kubeconfig"
 SETTINGS_KEYS = {KUBEADM: KUBEADM_KEY, KUBEBOOT: KUBEBOOT_KEY}
 """Where the ConfigMaps store the cluster's settings."""

@@ -459,6 +459,9 @@ class Machine(FakeHost):
             clock=time.time(),
             joined=kubeconfig.PATH in self.files,
             kubelet_certificate="".join(pem.partition("-----")[0].split()),
+            pool_record=self.content("/etc/kubernetes/kubeboot-pools.json")
+            .decode(errors="replace")
+            .partition("\n")[0],
             kept_containerd=self.content(containerd.KEPT).decode().partition("\n")[0],
         )
 

@@ -1,0 +1,48 @@
+"""The file in which a machine remembers its pools. A machine that pools do not affect has none."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from kubeboot.components.control_plane.static_pod import RUNS
+from kubeboot.config import pools, stored_pools
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.paths import POOL_RECORD
+from kubeboot.steps import files
+
+STEP_ID = "pool/record"
+
+
+class RemoveRecord(Step):
+    """The machine has no record."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return Drift(f"remove {POOL_RECORD}", "remove") if view.host.stat(POOL_RECORD) else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.remove(POOL_RECORD)
+
+
+def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """Return the step that writes or removes the file, if the machine needs or has one."""
+    own = {name: spec.pools[name] for name in node.pools.names if name in spec.pools}
+    copied = {"control_plane": spec.pools, "etcd": own}.get(node.role, {})
+    paths = tuple(file.path for file in node.pools.files)
+    placement = pools.as_recorded(dataclasses.replace(spec.placement, kept=paths), node.role)
+    if copied or paths or placement.claimed or stored_pools.entry(placement):
+        step: Step = files.EnsureFile(
+            id=STEP_ID,
+            title="Record the machine's pools",
+            on=node.name,
+            path=POOL_RECORD,
+            data=stored_pools.Record(placement, copied).encode(),
+            mode=0o600,
+            secret=True,
+            configures=RUNS,
+        )
+        return (step,)
+    step = RemoveRecord(id=STEP_ID, title="Remove the record of the machine's pools", on=node.name)
+    return (step,) if node.has_pool_record else ()
