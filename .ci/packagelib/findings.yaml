@@ -68,6 +68,7 @@
       KubeletExtraArgs: The variable `KUBELET_EXTRA_ARGS` adds flags on a new machine, or is set in a file that another overrides.
       KubeletFile: One of your own configuration files of the kubelet is malformed, so it cannot start again.
       KubeletOverride-…: Your own kubelet settings contradict the cluster's value for this flag. A wrong name or address is an error.
+      KubeletPools: The kubelet settings of this machine's pools contradict each other, or those of the cluster.
       ServingCertificates: The kubelets use self-signed certificates, which their clients cannot verify.
       CloudProvider: The kubelet waits for a cloud controller manager, and no addon provides one.
       AuthorityKey: The first certificate in your `ca.crt` does not match `ca.key`.

@@ -74,6 +74,22 @@ def kubelet_config(spec: ClusterSpec, defaults: Mapping[str, Any]) -> dict[str, 
     return _merge_settings(spec, defaults, spec.kubelet)
 
 
+_EVICTION_DEFAULTS = {
+    "imagefs.available": "15%",
+    "imagefs.inodesFree": "5%",
+    "memory.available": "100Mi",
+    "nodefs.available": "10%",
+    "nodefs.inodesFree": "5%",
+}
+"""The kubelet's `evictionHard`. It drops all of these if its main file has one threshold."""
+
+
+def kubelet_over(shared: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
+    """Add the kubelet settings of a machine's pools to the cluster's, key by key, as a drop-in would."""
+    defaults = {"evictionHard": _EVICTION_DEFAULTS} if "evictionHard" in own else {}
+    return deep_merge({**defaults, **shared}, own)
+
+
 def kube_proxy_config(spec: ClusterSpec, defaults: Mapping[str, Any]) -> dict[str, Any]:
     """Merge a KubeProxyConfiguration from the defaults, the shared feature gates and the user's fields."""
     return _merge_settings(spec, defaults, spec.kube_proxy)

@@ -55,6 +55,7 @@ def find_configuration_problems(
             name, how = "RemovedGate", f"with {field}: {default}, which is its default"
         elif "extraArgs" in problem.path:
             name, how = "RemovedFlag", f"with corrected {format_path(problem.path[:2])} ({problem.fix})"
+        how = f"without {field}" if problem.path[0] in ("pools", "hosts") else how
         yield Finding(name, f"{field}: {problem.message}", correction.hint(how))
 
 

@@ -10,7 +10,7 @@ from kubeboot.components.effective.kubelet import FLAG_OF, OWN_FILES, Kubelet
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.network import restricted_ports
 from kubeboot.config import node_cidrs
-from kubeboot.config.rules import kubelet_and_proxy
+from kubeboot.config.rules import kubelet_and_proxy, pool_nodes
 from kubeboot.host.model import machine_addresses
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
@@ -116,6 +116,19 @@ def managed_fields(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("same")
+def pool_settings(context: PreflightContext) -> Iterable[Finding]:
+    """The configuration's rules know only the combinations of pools that `hosts` has."""
+    own = context.node.pools
+    for problem in pool_nodes.check_sum(context.spec, own.kubelet) if own.kubelet else ():
+        given = ", ".join(name for name in own.names if name in context.spec.pools)
+        yield Finding(
+            "KubeletPools",
+            f"the kubelet cannot run with the settings of its host and its pools ({given}): {problem}",
+            "correct these settings in the Cluster file, or choose other pools",
+        )
+
+
 def _source(path: str | None) -> str:
     return path or "the command line of the running kubelet"
 
@@ -126,4 +139,4 @@ def _undo(context: PreflightContext, name: str, path: str | None) -> str:
     return f"remove {name} from {path}" + (f", then run `{_RESTART}`" if context.is_managed else "")
 
 
-CHECKS: tuple[Check, ...] = (node_address, node_name, undeclared_cloud, managed_fields)
+CHECKS: tuple[Check, ...] = (node_address, node_name, undeclared_cloud, managed_fields, pool_settings)

@@ -418,7 +418,8 @@ def wildcards(context: PreflightContext) -> Iterable[Finding]:
     if not (context.is_diagnosis and node.is_node and node.has_search_domains):
         return
     own = "\n".join(node.resolver_options)
-    chosen = context.spec.kubelet.get("resolvConf", None if node.nameservers else node.resolv_conf)
+    settings = {**context.spec.kubelet, **node.pools.kubelet}
+    chosen = settings.get("resolvConf", None if node.nameservers else node.resolv_conf)
     domains = search_domains.parse_domains(own if chosen is None else chosen and context.text(str(chosen)))
     dropped = search_domains.read_dropped(context.host)
     domains = tuple(domain for domain in domains if domain not in dropped)

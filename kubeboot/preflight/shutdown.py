@@ -49,7 +49,8 @@ def inhibit_delay(context: PreflightContext) -> Iterable[Finding]:
 def _grace_period(context: PreflightContext) -> int:
     """Return the period from the machine's drop-ins, or else the configuration, or else the current file."""
     documents = dict(kubelet.read_settings(context.host, context.spec.kubernetes_version).documents)
-    fields = {**documents.pop(kubelet_service.CONFIG, {}), **context.spec.kubelet}
+    configured = {**context.spec.kubelet, **context.node.pools.kubelet}
+    fields = {**documents.pop(kubelet_service.CONFIG, {}), **configured}
     for document in documents.values():
         fields.update(document)
     return math.ceil(graceful_shutdown.period(fields))

@@ -176,7 +176,8 @@ def pressure(context: PreflightContext) -> Iterable[Finding]:
 
 def _own_thresholds(context: PreflightContext) -> object:
     """Return the setting or flag that replaces the kubelet's default eviction thresholds, or None."""
-    return read_next_value(context.host, context.spec, "evictionHard", is_managed=context.is_managed)
+    host, spec = context.host, context.spec
+    return read_next_value(host, spec, context.node, "evictionHard", is_managed=context.is_managed)
 
 
 @on_member("same")

@@ -131,7 +131,7 @@ def _is_allowed(context: PreflightContext) -> bool:
     """Return whether the kubelet will start with swap the next time."""
     host, spec, field = context.host, context.spec, "failSwapOn"
     if context.node.is_node:
-        return read_next_value(host, spec, field, is_managed=context.is_managed) is False
+        return read_next_value(host, spec, context.node, field, is_managed=context.is_managed) is False
     return context.is_managed and read_settings(host, spec.kubernetes_version, {}).value(field) is False
 
 

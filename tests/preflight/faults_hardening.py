@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot.config.spec import Argument, NodeOptions, Registry
+from kubeboot.config.spec import Argument, NodeOptions, Pool, Registry
 from kubeboot.host import commands
 from kubeboot.host.command import Result
 from kubeboot.host.model import Mount, Rule
@@ -191,6 +191,13 @@ FAULTS = (
             put("/var/lib/kubelet/config.yaml.d/own.conf", "port: 1\n"),
             lambda stage: setattr(stage, "touched", True),
         ),
+    ),
+    Fault(
+        "2",
+        "KubeletPools",
+        "error",
+        "the machine's pools",
+        spec(pools={"all": Pool(kubelet={"cpuManagerPolicy": "static"})}),
     ),
     Fault(
         "2",

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.network import coredns, coredns_resolver
+from kubeboot.config import pools
 from kubeboot.config.node import AUTOMATIC_RESOLV_CONFS
 from kubeboot.host.datagrams import SendsDatagrams
 from kubeboot.host.model import is_loopback
@@ -105,7 +106,8 @@ def _responding(host: SendsDatagrams, servers: Sequence[str], name: str) -> list
 def _chosen_file(context: DoctorContext) -> str:
     """Return the resolv.conf that the user has chosen for pods, or "" if kubeboot chooses it."""
     path = coredns_resolver.kubelet_file(context.host, context.spec)
-    return path if path not in AUTOMATIC_RESOLV_CONFS or "resolvConf" in context.spec.kubelet else ""
+    own = pools.resolve(context.spec, "control_plane" if context.control_plane else "worker").kubelet
+    return path if path not in AUTOMATIC_RESOLV_CONFS or "resolvConf" in {*context.spec.kubelet, *own} else ""
 
 
 def _current_servers(context: DoctorContext) -> tuple[str, ...]:

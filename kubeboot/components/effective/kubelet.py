@@ -15,8 +15,10 @@ from typing import Any
 from kubeboot import malformed, render
 from kubeboot.components.effective.services import read_service
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.kubelet.config import kubelet_config
 from kubeboot.config import command_line, component_schema, derived
-from kubeboot.config.patches import json_patch
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.patches import json_patch, user_patches
 from kubeboot.config.rules import field_types
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host import batch_reads, unit_files
@@ -164,14 +166,21 @@ def read_settings(host: HostView, version: str, planned: Mapping[str, bytes] | N
     return Settings(kubelet, {path: fields for path, (fields, _) in loaded.items()}, flaws)
 
 
-def read_next_value(host: HostView, spec: ClusterSpec, field: str, *, is_managed: bool) -> Any:  # noqa: ANN401
+def read_next_value(
+    host: HostView, spec: ClusterSpec, node: NodeSettings, field: str, *, is_managed: bool
+) -> Any:  # noqa: ANN401
     """Return the value of a field in FLAG_OF once `spec` is applied and the kubelet has restarted."""
     given = " ".join(f"--{each.name}={each.value}" for each in spec.node.kubelet_extra_args)
     planned = {}
     if given or not is_managed:
         planned[kubelet_service.FLAGS] = f'{kubelet_service.FLAGS_VARIABLE}="{given}"'.encode()
-    if field in spec.kubelet or not is_managed:
-        planned[kubelet_service.CONFIG] = render.dump(dict(spec.kubelet)).encode()
+    own = node.pools.kubelet
+    if field in spec.kubelet or field in own or not is_managed:
+        planned[kubelet_service.CONFIG] = render.dump(derived.kubelet_over(spec.kubelet, own)).encode()
+    elif spec.pools or spec.placement.own.kubelet:  # The present value may be one that a pool has lost.
+        patches = user_patches.for_target(spec, user_patches.KUBELET)
+        fields = user_patches.apply(kubelet_config(spec), patches)
+        planned[kubelet_service.CONFIG] = render.dump(fields).encode()
     return read_settings(host, spec.kubernetes_version, planned).value(field)
 
 

@@ -71,6 +71,24 @@ def kubelet_config(spec: ClusterSpec) -> dict[str, Any]:
     return derived.kubelet_config(spec, _defaults(spec))
 
 
+def with_pools(shared: Mapping[str, Any], spec: ClusterSpec, node: NodeSettings) -> dict[str, Any]:
+    """Return the `shared` configuration with the settings of the machine's pools, and the defaults for them.
+
+    The order of the fields does not depend on the section that sets them, because a change would restart it.
+    """
+    own = node.pools.kubelet
+    machine = spec.model_copy(update={"kubelet": derived.kubelet_over(spec.kubelet, own)})
+    before, after = kubelet_config(spec), kubelet_config(machine)
+    kept = {name: value for name, value in shared.items() if name in after or name not in before}
+    added = {name: value for name, value in _defaults(machine).items() if name not in before}
+    merged = _in_order(derived.kubelet_over({**added, **kept}, own))
+    return {**{name: merged[name] for name in _defaults(machine) if name in merged}, **merged}
+
+
+def _in_order(fields: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: _in_order(v) if isinstance(v, dict) else v for name, v in sorted(fields.items())}
+
+
 def _defaults(spec: ClusterSpec) -> dict[str, Any]:
     fields = {
         **dict.fromkeys(_DEFAULTED, _ZERO),

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.kubelet import checkpoints, graceful_shutdown, pull_records, version_change
-from kubeboot.components.kubelet.config import can_ask_for_certificate, flags_env, node_config
+from kubeboot.components.kubelet.config import can_ask_for_certificate, flags_env, node_config, with_pools
 from kubeboot.config import command_line, containerd, cri, derived, security
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
@@ -149,6 +149,18 @@ def patched_config(shared: str, patches: tuple[Patch, ...]) -> str:
     return render.dump(user_patches.apply(render.load(shared), patches)) if patches else shared
 
 
+def pooled_config(text: str, spec: ClusterSpec, node: NodeSettings) -> str:
+    """Return a configuration with the settings of the machine's pools; the same text if they change nothing.
+
+    They are part of config.yaml, so every drop-in overrides them, and nothing remains when a pool loses one.
+    """
+    if not node.pools.kubelet:
+        return text
+    shared = render.load(text) or {}
+    own = with_pools(shared, spec, node)
+    return text if own == shared else render.dump(own)
+
+
 def own_config(node: NodeSettings, config_text: str, version: str) -> str:
     """Return the configuration drop-in with this machine's own settings."""
     return render.dump(node_config(node, render.load(config_text), version))
@@ -186,7 +198,8 @@ def steps(
 
     `requires` lists additional steps that must precede the kubelet's start (static pods).
     """
-    text = patched_config(shared, user_patches.for_target(spec, user_patches.KUBELET))
+    patched = patched_config(shared, user_patches.for_target(spec, user_patches.KUBELET))
+    text, unpatched = (pooled_config(each, spec, node) for each in (patched, shared))
     config = render.load(text) or {}
     gates = derived.kubelet_gates(config, node.kubelet_arguments)
     in_cloud = ("cloud-provider", "external") in node.kubelet_arguments
@@ -197,7 +210,7 @@ def steps(
         or not can_ask_for_certificate(spec, gates),
     )
     reader = units.UnitReader(UNIT, input_digest(text, node, catalog))
-    files = (*_unit_steps(node, catalog, reader), *_file_steps(shared, text, node, catalog, reader))
+    files = (*_unit_steps(node, catalog, reader), *_file_steps(unpatched, text, node, catalog, reader))
     enabled = _enable_step(node, files)
     shutdown = graceful_shutdown.steps(node, config)
     needed = {enabled.id, "kubelet/binary", "kubelet/client-certificate", "kubeconfig/kubelet"}
@@ -295,7 +308,7 @@ def _unit_steps(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) 
 
 
 def _file_steps(
-    shared: str, text: str, node: NodeSettings, catalog: Catalog, reader: units.UnitReader
+    unpatched: str, text: str, node: NodeSettings, catalog: Catalog, reader: units.UnitReader
 ) -> tuple[Step, ...]:
     # instance-config.yaml is not read by the kubelet: `kubeadm upgrade node` merges it into config.yaml
     instance = render.dump({"containerRuntimeEndpoint": node.runtime_endpoint})
@@ -313,7 +326,7 @@ def _file_steps(
         node, "kubelet/config", "Write the kubelet's shared configuration", CONFIG, text, reader
     )
     steps = (
-        dataclasses.replace(config, unpatched=shared),
+        dataclasses.replace(config, unpatched=unpatched),
         *(file_step(node, *row, reader if row[0] in READ else None) for row in table),
     )
     if not node.nameservers:

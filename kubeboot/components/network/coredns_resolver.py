@@ -123,8 +123,8 @@ class ReplaceOutdatedPods(ApiStep):
         ]
 
     def _planned(self, host: HostView) -> set[str]:
-        if "resolvConf" in self.spec.kubelet:
-            path = str(self.spec.kubelet["resolvConf"] or "")
+        if "resolvConf" in (settings := {**self.spec.kubelet, **self.node.pools.kubelet}):
+            path = str(settings["resolvConf"] or "")
             return set(read_servers(host, path)) if path else set()
         own = tuple(dict.fromkeys(filter(is_ip, self.node.nameservers)))[:_PASSED_ON]
         return set(own or read_servers(host, self.node.resolv_conf))

@@ -108,6 +108,7 @@ def _node_paths(spec: ClusterSpec, node: NodeSettings) -> Iterator[MachinePath]:
             yield MachinePath("containerd", f"caFile of the registry {registry.host}", registry.ca_file)
     patches = user_patches.for_target(spec, user_patches.KUBELET)
     settings = user_patches.apply(kubelet_config.kubelet_config(spec), patches) if patches else spec.kubelet
+    settings = {**settings, **node.pools.kubelet}
     for field, flag in _KUBELET_FIELDS.items():
         if settings.get(field) and flag not in dict(node.kubelet_arguments):
             yield MachinePath("kubelet", f"kubelet.{field}", posixpath.join(KUBELET_DIR, settings[field]))

@@ -21,6 +21,7 @@ from kubeboot.config.rules.load_balancer import LOAD_BALANCER_RULES
 from kubeboot.config.rules.networking import NETWORK_RULES
 from kubeboot.config.rules.node import NODE_RULES, outside_subnets
 from kubeboot.config.rules.oidc import OIDC_RULES
+from kubeboot.config.rules.pool_nodes import POOL_NODE_RULES
 from kubeboot.config.rules.ports import PORT_RULES
 from kubeboot.config.rules.snapshots import SNAPSHOT_RULES
 from kubeboot.config.spec import ClusterSpec
@@ -111,6 +112,7 @@ _RULES: tuple[Rule, ...] = (
     *ARTIFACT_RULES,
     *NODE_RULES,
     *KUBELET_AND_PROXY_RULES,
+    *POOL_NODE_RULES,
     *FEATURE_RULES,
     *OIDC_RULES,
     *FLAG_RULES,

@@ -86,6 +86,20 @@ def check_kubelet(spec: ClusterSpec) -> Iterator[Problem]:
     yield from _check_section(spec, "kubelet", spec.kubelet, _KUBELET_HEAD, owned, kubelet.problems)
 
 
+def check_kubelet_fields(
+    spec: ClusterSpec, given: Mapping[str, Any], *, of_one_machine: bool
+) -> Iterator[Problem]:
+    """Yield those problems of a part of the kubelet's settings that no other part can resolve."""
+    owned = {
+        **managed_kubelet_fields(spec),
+        "registerWithTaints": ("set `taints` instead", ([],)),
+        "providerID": ("it differs between machines, so set it for each host", ("",)),
+    }
+    if of_one_machine:
+        del owned["providerID"]
+    return _check_section(spec, "kubelet", given, _KUBELET_HEAD, owned, lambda *_: iter(()))
+
+
 def _verification(spec: ClusterSpec) -> Iterator[Problem]:
     if spec.api_server.verify_kubelets and spec.kubelet.get("serverTLSBootstrap") is False:
         yield Problem(
@@ -164,6 +178,7 @@ def _max_pods(spec: ClusterSpec) -> Iterator[Problem]:
             yield Problem(("kubelet", "maxPods"), message, fix)
 
 
+KUBELET_RULES = (check_kubelet, _max_pods)
 KUBELET_AND_PROXY_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     check_kubelet,
     _kube_proxy,

@@ -250,8 +250,9 @@ class _MachineChecks:
                 added = [word for word in pod.patched_command() if word not in pod.command]
                 yield from component_flags.find_flag_problems(pod.name, added, change, patch)
         planned = {step.path: step.data for step in self.task.plan.steps if isinstance(step, EnsureFile)}
+        own = self.task.node.pools.kubelet if self.task.node else {}
         for change in self.changes if kubelet_service.CONFIG in planned else ():
-            yield from kubelet_settings.find_problems(view, planned, self.spec, change, self.correction)
+            yield from kubelet_settings.find_problems(view, planned, self.spec, change, self.correction, own)
 
     def _edited_manifests(self, view: HostView) -> Iterator[Finding]:
         """Report manual manifest edits that the upgrade would overwrite."""
@@ -263,13 +264,14 @@ class _MachineChecks:
     def _edited_kubelet(self, view: HostView) -> Iterator[Finding]:
         """Report manual edits of the kubelet's configuration that the upgrade would overwrite."""
         data = view.read(kubelet_service.CONFIG)
-        if not data or not self.kubelets or self.task.machine.role not in NODE_ROLES:
+        if not data or not self.kubelets or not (node := self.task.node) or not node.is_node:
             return
         patches = user_patches.for_target(self.spec, user_patches.KUBELET)
         try:
             found = render.load_untrusted(data.decode(errors="replace"))
-            shared = render.load(kubelet_service.patched_config(self.kubelets, patches))
-            fields = changed_fields(shared, found)
+            shared = kubelet_service.patched_config(self.kubelets, patches)
+            expected = render.load(kubelet_service.pooled_config(shared, self.spec, node))
+            fields = changed_fields(expected, found)
         except (ValueError, TypeError):
             return  # damaged: the kubelet does not run with it either
         written = journal.read_written(view).get(kubelet_service.CONFIG, ()) if fields else ()
