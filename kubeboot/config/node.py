@@ -6,7 +6,8 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any, Literal
 
-from kubeboot.config import containerd
+from kubeboot.config import containerd, pool_marks
+from kubeboot.config.pool_marks import PoolMarks
 from kubeboot.config.spec import MachineFile
 from kubeboot.paths import KUBERNETES_DIR
 
@@ -45,6 +46,8 @@ class PoolSettings:
     """Those that only the cluster or the machine has declared have neither content nor another source."""
     withheld: tuple[str, ...] = ()
     """The paths of its pools' files that it does not get, because it only claims those pools."""
+    withheld_labels: tuple[str, ...] = ()
+    """The same for the keys of labels that a kubelet cannot set itself. Added by `plans.node_marks`."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -101,6 +104,8 @@ class NodeSettings:
     """Former taints that stay, because only the worker says that they are from a configuration."""
     refused_names: tuple[tuple[str, str], ...] = dataclasses.field(default=(), kw_only=True)
     """The name or addresses that a worker's certificate must not have, each with the reason."""
+    marks: PoolMarks = dataclasses.field(default=PoolMarks(), kw_only=True, hash=False)
+    """The labels and taints of its pools, which `labels` and `taints` do not include."""
     kubelet_arguments: tuple[tuple[str, str], ...] = ()
     runs_haproxy: bool = True
     """The machine runs haproxy."""
@@ -140,6 +145,18 @@ class NodeSettings:
     def requested_labels(self) -> tuple[tuple[str, str], ...]:
         """The labels that this run sets on the Node, whatever it has now."""
         return tuple(label for label in self.labels if label[0] not in self.inherited_labels)
+
+    @property
+    def all_labels(self) -> tuple[tuple[str, str], ...]:
+        """The `labels`, and those of its pools."""
+        return tuple(sorted({**dict(self.labels), **pool_marks.labels(self.marks.given)}.items()))
+
+    @property
+    def all_taints(self) -> tuple[tuple[str, str, str], ...]:
+        """The `taints`, and those of its pools."""
+        given = pool_marks.taints(self.marks.given)
+        replaced = {(key, effect) for key, _, effect in given}
+        return (*(each for each in self.taints if (each[0], each[2]) not in replaced), *sorted(given))
 
     @property
     def runtime_endpoint(self) -> str:

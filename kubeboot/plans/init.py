@@ -24,7 +24,7 @@ from kubeboot.components.etcd.learner import CorrectAddress
 from kubeboot.components.kubelet import checkpoint_change, config
 from kubeboot.components.load_balancer import haproxy, keepalived
 from kubeboot.components.network import flannel, providers
-from kubeboot.components.node import node_registration, user_data_protection
+from kubeboot.components.node import node_registration, pool_markers, user_data_protection
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
@@ -153,7 +153,9 @@ def _kubelet(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: So
 def _cluster_info(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for RBAC and for the ConfigMaps that joining machines read."""
     server, kubelet_config = endpoint.control_plane_endpoint(spec, node.address), config.kubelet_config(spec)
-    return cluster_info.steps(spec, server, kubelet_config, proven=cluster_info.PROVEN)
+    noted = pool_markers.cluster_steps(node)
+    proven = (*cluster_info.PROVEN, *step_order.ids(noted))
+    return (*noted, *cluster_info.steps(spec, server, kubelet_config, proven=proven))
 
 
 def _after_components(spec: ClusterSpec, steps: Iterable[Step]) -> Iterator[Step]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from kubeboot import render
 from kubeboot.artifacts.api import Source
@@ -11,7 +11,7 @@ from kubeboot.components.cluster import addons
 from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import config
 from kubeboot.components.network import coredns, providers
-from kubeboot.components.node import node_registration
+from kubeboot.components.node import node_registration, pool_markers
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.etcd_access import EtcdInvitation, with_local_etcd
 from kubeboot.config.node import NodeSettings
@@ -22,6 +22,7 @@ from kubeboot.inventory.model import Machine
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.plans import etcd_plans, every_machine, init, join, step_order, upgrade
 from kubeboot.plans.parts import is_cluster_object, part_of
+from kubeboot.plans.pause import with_order
 from kubeboot.steps import artifacts
 
 _VERIFIED_ON_TRANSFER = frozenset({artifacts.VERIFY_STEP})
@@ -108,8 +109,24 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
         dataclasses.replace(step, after=step.after | marked) if step.id in readers else step
         for step in plan.steps
     )
-    steps = (*joining, *labels, dataclasses.replace(uncordon, after=marked))
+    steps = (*_with_recorded_marks(joining, node), *labels, dataclasses.replace(uncordon, after=marked))
     return dataclasses.replace(plan, steps=steps).without(_VERIFIED_ON_TRANSFER)
+
+
+def _with_recorded_marks(steps: Iterable[Step], node: NodeSettings) -> Iterable[Step]:
+    """Record a pool's former marks on the Node, before the kubelet's files lose the only other record."""
+    if not node.marks.former:
+        return steps
+    record = node_registration.MarkNode(
+        id="pool/markers",
+        title=f"Record the former labels and taints of {node.name}",
+        on=node.name,
+        node=node.name,
+        labels=tuple((pool_markers.marker(name), pool_markers.GIVEN) for name in sorted(node.marks.former)),
+        taints=(),
+    )
+    files = ("kubelet/flags", "kubelet/node-config")
+    return (record, *with_order(steps, dict.fromkeys(files, (record,))))
 
 
 def _address_step(node: NodeSettings) -> Step:
@@ -127,7 +144,8 @@ def _address_step(node: NodeSettings) -> Step:
 
 def _label_steps(node: NodeSettings) -> tuple[Step, ...]:
     labels = (*config.load_balancer_labels(node), *node.requested_labels)
-    if not (labels or node.taints or node.former_taints or node.former_labels or node.doubtful_taints):
+    former = node.former_taints or node.former_labels or node.doubtful_taints
+    if not (labels or node.taints or former or node.marks.given or node.marks.former or node.marks.doubtful):
         return ()
     step = node_registration.MarkNode(
         id="node/mark",
@@ -142,6 +160,7 @@ def _label_steps(node: NodeSettings) -> tuple[Step, ...]:
         former_taints=node.former_taints,
         unwanted_labels=node.former_labels,
         doubtful_taints=node.doubtful_taints,
+        pools=node.marks,
     )
     return (step,)
 

@@ -92,7 +92,7 @@ def _in_pool(options: Options, owners: Mapping[str, str]) -> str:
 def gateway_ports(context: PreflightContext) -> Iterable[Finding]:
     node, peers = context.node, (context.cluster or context.existing).peers
     live = next((peer for peer in peers if peer.name == node.name), NodeInfo(node.name))
-    labels = {"kubernetes.io/hostname": node.name, **live.labels, **dict(node.labels)}
+    labels = {"kubernetes.io/hostname": node.name, **live.labels, **dict(node.all_labels)}
     if context.node.is_node and takes_ports(_options(context, GATEWAY), labels):
         yield from listener_conflicts(context.host.listeners())
 

@@ -18,7 +18,7 @@ from kubeboot.components.kubelet.config import LOCAL_LB, parse_flags, parse_kube
 from kubeboot.components.load_balancer.haproxy import BASE_CONFIG, read_api_servers
 from kubeboot.components.network import restricted_ports, wireguard
 from kubeboot.components.runtime import containerd
-from kubeboot.config import existing_cluster, memory, security, stored_pools, versions
+from kubeboot.config import existing_cluster, memory, pool_marks, security, stored_pools, versions
 from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -183,7 +183,7 @@ def read_node(host: HostView, member: Member | None, nodes: Iterable[NodeInfo] =
     """Return this machine's Node with its kubelet options; None if the machine has not joined yet."""
     if member is None or not member.node:
         return None
-    options = batch_reads.fetch_and_read(host, lambda: _node_options(host))
+    options, _ = batch_reads.fetch_and_read(host, lambda: _node_options(host)) or (None, frozenset())
     reported = next((node.addresses for node in nodes if node.name == member.node), ())
     applied = None
     if member.role == "control_plane":
@@ -196,7 +196,8 @@ def _addresses(facts: Facts) -> frozenset[str]:
     return frozenset(str(ipaddress.ip_interface(text).ip) for nic in facts.nics for text in nic.addresses)
 
 
-def _node_options(host: HostView) -> NodeOptions | None:
+def _node_options(host: HostView) -> tuple[NodeOptions, frozenset[str]] | None:
+    """Return the machine's own options, and the names of the labels and taints that it has from pools."""
     flags, config = batch_reads.read_together(
         (lambda: host.read(kubelet_service.FLAGS), lambda: host.read(kubelet_service.NODE_CONFIG))
     )
@@ -208,18 +209,28 @@ def _node_options(host: HostView) -> NodeOptions | None:
     own_flags, extra_flags = parse_flags(text) if config is not None else parse_kubeadm_flags(text)
     labels = dict(pair.partition("=")[::2] for pair in own_flags.get("node-labels", "").split(",") if pair)
     labels.pop(LOCAL_LB[0], None)
+    own_labels, of_labels = pool_marks.without_pools(labels, text)
     drop_in = read_fields(config)
     with malformed.interpreting(kubelet_service.NODE_CONFIG, host=host.name):
         listed = (drop_in.get("registerWithTaints") or ()) if "kind" in drop_in else None
         taints = None if listed is None else tuple(map(Taint.model_validate, listed))
+        marks = pool_marks.of(NodeOptions(taints=taints))
+        own_taints, of_taints = pool_marks.without_pools(marks, (config or b"").decode(errors="replace"))
+        if taints and of_taints:
+            taints = tuple(
+                each.model_copy(update={"value": own_taints[name]})
+                for each in taints
+                if (name := f"{each.key}:{each.effect}") in own_taints
+            )
     with malformed.interpreting(kubelet_service.FLAGS, host=host.name):
-        return NodeOptions.model_validate(
+        options = NodeOptions.model_validate(
             {
                 "name": own_flags.get("hostname-override"),
                 "advertiseAddress": own_flags.get("node-ip"),
                 "ipv6Address": own_flags.get("ipv6-node-ip"),
-                "labels": labels,
+                "labels": own_labels,
                 "taints": taints,
                 "kubeletExtraArgs": tuple({"name": name, "value": value} for name, value in extra_flags),
             }
         )
+    return options, of_labels | of_taints

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot.components.network import coredns, kube_proxy
-from kubeboot.config import component_schema, derived, security, syntax
+from kubeboot.config import component_schema, derived, pool_marks, security, syntax
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.paths import MANIFEST_DIR, PKI_DIR
@@ -154,7 +154,7 @@ def node_config(
     protects_kernel = node.protects_kernel_defaults and "protectKernelDefaults" not in fields
     taints = [
         {"key": key, **({"value": value} if value else {}), "effect": effect}
-        for key, value, effect in node.taints
+        for key, value, effect in node.all_taints
     ]
     return {
         **_KIND,
@@ -212,12 +212,19 @@ def flags_env(node: NodeSettings) -> str:
     own = {"hostname-override": node.name, "node-ip": node_ip}
     own |= {"node-labels": labels} if labels else {}
     line = " ".join(f"--{name}={value}" for name, value in (*own.items(), *node.kubelet_arguments))
-    return f'KUBELET_KUBEADM_ARGS="{line}"\n'
+    return f'{pools_comment(node, of_taints=False)}KUBELET_KUBEADM_ARGS="{line}"\n'
+
+
+def pools_comment(node: NodeSettings, *, of_taints: bool) -> str:
+    """Return the comment without which a later run would take its pools' marks for the machine's own."""
+    names = (name for name in (*node.marks.given, *node.marks.doubtful) if (":" in name) == of_taints)
+    own = pool_marks.join(dict(node.labels), node.taints)
+    return pool_marks.comment(names if of_taints else filter(may_register, names), own)
 
 
 def registered_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:
     """Return the labels with which the kubelet registers its Node. The others are set through the API."""
-    return (*load_balancer_labels(node), *(label for label in node.labels if may_register(label[0])))
+    return (*load_balancer_labels(node), *(label for label in node.all_labels if may_register(label[0])))
 
 
 def address_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:

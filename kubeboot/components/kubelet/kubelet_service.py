@@ -13,7 +13,13 @@ from collections.abc import Mapping
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.kubelet import checkpoints, graceful_shutdown, pull_records, version_change
-from kubeboot.components.kubelet.config import can_ask_for_certificate, flags_env, node_config, with_pools
+from kubeboot.components.kubelet.config import (
+    can_ask_for_certificate,
+    flags_env,
+    node_config,
+    pools_comment,
+    with_pools,
+)
 from kubeboot.config import command_line, containerd, cri, derived, security
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
@@ -163,7 +169,8 @@ def pooled_config(text: str, spec: ClusterSpec, node: NodeSettings) -> str:
 
 def own_config(node: NodeSettings, config_text: str, version: str) -> str:
     """Return the configuration drop-in with this machine's own settings."""
-    return render.dump(node_config(node, render.load(config_text), version))
+    fields = node_config(node, render.load(config_text), version)
+    return pools_comment(node, of_taints=True) + render.dump(fields)
 
 
 def input_digest(config_text: str, node: NodeSettings, catalog: Catalog) -> str:

@@ -13,8 +13,11 @@ from kubeboot.components.network import (
     pod_network,
     providers,
 )
+from kubeboot.components.node import pool_markers
 from kubeboot.components.optional_addons import controllers, volume_directories
+from kubeboot.config import pool_marks
 from kubeboot.config.node import NodeSettings
+from kubeboot.config.pool_marks import PoolMarks, Taint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
@@ -32,9 +35,6 @@ from kubeboot.steps import objects, restarts, waits
 
 NO_EXTERNAL_BALANCER = "node.kubernetes.io/exclude-from-external-load-balancers"
 
-Taint = tuple[str, str, str]
-"""(key, value, effect)."""
-
 
 class MarkNode(objects.ApiStep):
     """A Node has these labels and taints. Other taints are kept, except an unwanted control plane taint.
@@ -42,7 +42,7 @@ class MarkNode(objects.ApiStep):
     `keeps_taints`: once the Node has its labels, all taints stay as they are. `former_taints` are from an
     earlier configuration, and are removed. `unwanted_labels` are removed. `initial_labels` are set only while
     the Node becomes a control plane, so that an administrator can remove them later. `doubtful_taints` stay,
-    with a warning.
+    with a warning. `pools` override these labels and taints.
     """
 
     node: str
@@ -53,12 +53,15 @@ class MarkNode(objects.ApiStep):
     unwanted_labels: tuple[str, ...] = ()
     initial_labels: tuple[tuple[str, str], ...] = ()
     doubtful_taints: tuple[Taint, ...] = ()
+    pools: PoolMarks | None = dataclasses.field(default=None, hash=False)
 
     def _check(self, view: View) -> Check:
         node = view.api.get("v1", "Node", self.node)
         if node is None:
             return Later(f"the Node {self.node}")
-        missing, warning = ", ".join(self._missing(node)), ""
+        missing, warning = ", ".join(self._with_pools(node)._missing(node)), ""
+        if self.pools and (kept := ", ".join(sorted(self.pools.doubtful))):
+            warning = f"the Node keeps {kept}, because only its own files say that a pool set it"
         if kept := ", ".join(_format_taint(each) for each in _taints(node) if each in self.doubtful_taints):
             warning = f"the Node keeps the taint {kept}, because only its own files say that kubeboot set it"
         return Drift(f"Node {self.node}: {missing}", "change", warning=warning) if missing else Ok(warning)
@@ -72,6 +75,30 @@ class MarkNode(objects.ApiStep):
         if node is None:
             raise ApiError(f"Node {self.node} does not exist", status=404)
         api.patch_merge("v1", "Node", self.node, self.patch(node))
+
+    def _with_pools(self, node: Object) -> MarkNode:
+        """Return the step that also sets the marks of the Node's pools, and undoes their former ones."""
+        if (pools := self.pools) is None:
+            return self
+        present = pool_marks.join(node["metadata"].get("labels") or {}, _taints(node))
+        former = (pools.former | pool_markers.recorded(present)) - pools.given.keys()
+        marks = {**{name: each for name, each in pools.underlying.items() if name in former}, **pools.given}
+        own = pool_marks.join({}, self._wanted_taints(node))
+        kept = {name: value for name, value in own.items() if name not in former}
+        gone = {name: value for name, value in present.items() if name in former}
+        markers = {pool_markers.marker(name): pool_markers.GIVEN for name in sorted(pools.vouched)}
+        old_markers = (name for name in present if name.startswith(pool_markers.PREFIX))
+        return dataclasses.replace(
+            self,
+            labels=tuple({**dict(self.labels), **pool_marks.labels(marks), **markers}.items()),
+            unwanted_labels=tuple(
+                dict.fromkeys((*self.unwanted_labels, *pool_marks.labels(gone), *old_markers))
+            ),
+            taints=pool_marks.taints({**kept, **marks}),
+            former_taints=(*self.former_taints, *pool_marks.taints(gone)),
+            keeps_taints=False,
+            pools=None,
+        )
 
     def _wanted_taints(self, node: Object) -> tuple[Taint, ...]:
         labels = node["metadata"].get("labels") or {}
@@ -99,6 +126,8 @@ class MarkNode(objects.ApiStep):
 
     def patch(self, node: Object) -> dict[str, Any]:
         """Return the merge patch that gives the Node its labels and taints."""
+        if self.pools is not None:
+            return self._with_pools(node).patch(node)
         taints = self._wanted_taints(node)
         replaced = {(key, effect) for key, _, effect in taints}
         others = [
@@ -215,6 +244,7 @@ def steps(
         keeps_taints=node.keeps_taints,
         former_taints=node.former_taints,
         unwanted_labels=(*node.former_labels, *((NO_EXTERNAL_BALANCER,) if spec.single else ())),
+        pools=node.marks,
     )
     return (
         _wait_for_registration(spec, node, requires),
@@ -233,6 +263,8 @@ def restored_steps(spec: ClusterSpec, node: NodeSettings, requires: Iterable[Ste
     for step in steps(spec, node, requires):
         if isinstance(step, EnsureRegistered):
             yield dataclasses.replace(step, patience=0.0)
+        elif isinstance(step, MarkNode):  # The Node and its pools are from the same snapshot.
+            yield dataclasses.replace(step, pools=None)
         else:
             yield ready if step.id == ready.id else step
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from kubeboot.config import addons
+from kubeboot.config import addons, pools
 from kubeboot.config.node import NodeSettings
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.spec import ClusterSpec, Placement
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Api, ApiView, Object
@@ -44,6 +44,14 @@ def configured_taints(spec: ClusterSpec) -> Iterator[Taint]:
     yield STANDARD_TAINT
     for machine in (spec.node, *(host.node for host in spec.hosts if host.role == "control-plane")):
         yield from ((taint.key, taint.effect) for taint in machine.taints or ())
+    yield from pool_taints(spec, (host.placement for host in spec.hosts if host.role == "control-plane"))
+
+
+def pool_taints(spec: ClusterSpec, placements: Iterable[Placement]) -> Iterator[Taint]:
+    """Yield the taints that pools give to every control plane, and to those with these placements."""
+    for placement in (Placement(), *placements):
+        for name in filter(spec.pools.__contains__, pools.names("control_plane", placement)):
+            yield from ((taint.key, taint.effect) for taint in spec.pools[name].taints)
 
 
 def read_taints(api: ApiView) -> Iterator[Taint]:
@@ -133,7 +141,7 @@ class TolerateTaints(ApiStep):
 
 def toleration_steps(node: NodeSettings) -> tuple[Step, ...]:
     """Return the step for a control plane that has other taints than the standard one."""
-    taints = frozenset((key, effect) for key, _, effect in node.taints) - {STANDARD_TAINT}
+    taints = frozenset((key, effect) for key, _, effect in node.all_taints) - {STANDARD_TAINT}
     step = TolerateTaints(
         id="node/tolerations",
         title=f"Let the addons' controllers run on {node.name}",

@@ -9,6 +9,7 @@ from kubeboot.actions.cilium import rendering
 from kubeboot.actions.setup import existing_settings, kubelet_verification
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.node import servers
+from kubeboot.components.optional_addons import controllers
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit
@@ -72,7 +73,9 @@ def with_pod_network(
     """Return the spec with the pod network's addon, if it has one."""
     if found.cluster and found.cluster.facts.spec.networking.pod_ranges != spec.networking.pod_ranges:
         return spec  # Preflight refuses the new range, which must not depend on Helm or the chart.
-    taints = [taint.key for each in inventory.with_role("control_plane") for taint in each.node.taints or ()]
+    planes = inventory.with_role("control_plane")
+    taints = [taint.key for each in planes for taint in each.node.taints or ()]
+    taints += [key for key, _ in controllers.pool_taints(spec, (each.placement for each in planes))]
     api = found.cluster.api if found.cluster else None
     return rendering.with_rendering(spec, emit, dry_run=dry_run, api=api, taints=taints)
 

@@ -216,6 +216,7 @@ class TaskFactory:
         """An adopted Node's former taints come from the Node itself, where no kubelet can change them."""
         if cluster.facts.adoption is None and settings.sets_taints(self._machine_spec(machine)):
             node = worker_claims.with_own_taints(node, machine, cluster)
+        node = worker_claims.with_former_marks(node, machine, cluster)
         return worker_claims.with_refused_names(node, spec, machine.entry, cluster, self.hooks.inventory)
 
     def _complete(
@@ -320,9 +321,8 @@ class TaskFactory:
             peer = cluster.facts.control_planes[0][0]
         source = None if machine.entry.address else _find_address(spec, machine, peer)
         applied = etcd_machine.read_description(machine.view()) if machine.role == "etcd" else None
-        found = settings.Machine(
-            machine.facts, machine.role, _read_node(machine, cluster), source, is_running, applied
-        )
+        existing = _read_node(machine, cluster)
+        found = settings.Machine(machine.facts, machine.role, existing, source, is_running, applied)
         stored = cluster.facts.spec if cluster else None
         return settings.resolve_machine(spec, found, stored=stored)
 

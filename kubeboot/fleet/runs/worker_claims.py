@@ -8,8 +8,10 @@ from collections.abc import Iterator
 
 from kubeboot.components.credentials import worker_names
 from kubeboot.components.kubelet import config
-from kubeboot.components.node.node_registration import Taint
+from kubeboot.components.node import pool_markers
+from kubeboot.config import pool_marks, pools
 from kubeboot.config.node import NodeSettings
+from kubeboot.config.pool_marks import Taint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.discovered import OnProbation
@@ -99,13 +101,49 @@ def with_own_taints(node: NodeSettings, machine: ConnectedMachine, cluster: Clus
     )
 
 
+def with_former_marks(node: NodeSettings, machine: ConnectedMachine, cluster: Cluster) -> NodeSettings:
+    """Confirm the labels and taints that a worker's files have from a pool, and that it no longer gets.
+
+    They are removed if the user has taken them from a pool, or has moved the machine out of that pool.
+    """
+    peer = cluster.node_of(machine.facts) or NodeInfo(node.name)
+    marks, present = node.marks, pool_marks.join(peer.labels, peer.taints)
+    claimed = marks.doubtful.intersection(present) - pool_markers.recorded(present)
+    lost = {name for name, _ in marks.dropped.intersection(present.items())}
+    confirmed = lost | pool_markers.recorded(present, pool_markers.DROPPED)
+    if node.pools.trusted and claimed - confirmed:
+        confirmed |= {name for name, value in _stored_marks(cluster, peer.name) if present.get(name) == value}
+    markers = (
+        *(key for key in peer.labels if key.startswith(pool_markers.PREFIX)),
+        *map(pool_markers.marker, lost),
+    )
+    return dataclasses.replace(
+        node,
+        marks=dataclasses.replace(marks, former=claimed & confirmed, doubtful=claimed - confirmed),
+        former_labels=(*node.former_labels, *sorted(set(markers))),
+    )
+
+
+def _stored_marks(cluster: Cluster, name: str) -> Iterator[tuple[str, str]]:
+    """A machine that the user lists for the first time may have joined any pool."""
+    stored, entry = cluster.facts.spec.pools, _stored_entry(cluster, name)
+    is_listed = entry is not None and entry.placement.is_listed
+    for pool in pools.names("worker", entry.placement) if entry and is_listed else stored:
+        yield from pool_marks.of(stored[pool]).items() if pool in stored else ()
+
+
+def _stored_entry(cluster: Cluster, name: str) -> Machine | None:
+    return next(
+        (each for each in members.read_stored(cluster.api) if members.recorded_name(each) == name), None
+    )
+
+
 def _label(taint: Taint) -> str:
     return _OWN_TAINT + hashlib.sha256("\n".join(taint).encode()).hexdigest()[:32]
 
 
 def _stored_taints(cluster: Cluster, name: str) -> tuple[Taint, ...]:
-    stored = (each for each in members.read_stored(cluster.api) if members.recorded_name(each) == name)
-    if (entry := next(stored, None)) is None:
+    if (entry := _stored_entry(cluster, name)) is None:
         return ()
     taints = record.read_node_options(cluster.api).taints if entry.node.taints is None else entry.node.taints
     return tuple((taint.key, taint.value, taint.effect) for taint in taints or ())
