@@ -19,6 +19,7 @@ from kubeboot.config import (
     new_cluster,
     removals,
     secret_settings,
+    stored_pools,
 )
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.config.validate import field_names
@@ -49,6 +50,8 @@ _OF_PROFILE = ("saveMemory", "tuneResources")
 def document(spec: ClusterSpec, *, only_set: bool = False) -> dict[str, Any]:
     """Return the settings that a cluster stores, without those that only kubeboot writes."""
     fields = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_unset=only_set)
+    if "pools" in fields:
+        fields["pools"] = stored_pools.document(spec.pools)
     network = spec.networking.traits.addon
     for found, is_kept in (
         (fields, lambda key: key not in NOT_STORED),
@@ -78,7 +81,7 @@ def _settings(fields: Document, at: Path = ()) -> Iterator[tuple[Path, Any]]:
         path, is_mapping = (*at, key), isinstance(value, dict)
         if not (is_mapping and key in field_names(at)) or (value and _is_indivisible(path)):
             yield path, value
-        if is_mapping and path[:-1] != ("addonTemplates", "inline"):
+        if is_mapping and path[:-1] not in (("addonTemplates", "inline"), ("pools",)):
             yield from _settings(value, path)
 
 
@@ -89,7 +92,7 @@ def paths(spec: ClusterSpec) -> frozenset[Path]:
 
 def _is_indivisible(path: Path) -> bool:
     """Return whether the rest of this setting is useless without the part that a file has set."""
-    return path in _DOCUMENTS or path[:-1] == ("addons",) or removals.has_required_fields(path)
+    return path in _DOCUMENTS or path[:-1] in (("addons",), ("pools",)) or removals.has_required_fields(path)
 
 
 def _of_hosts(hosts: Hosts) -> Iterator[Path]:

@@ -73,7 +73,10 @@ _WITHOUT_SECRETS = _paths(
         "addonTemplates": "directory",
         "node": "criSocket kubeletExtraArgs.name",
         "ssh": "user jump",
-        "hosts": "name address criSocket ssh.host ssh.user ssh.jump ssh.local",
+        "hosts": "name address pools criSocket ssh.host ssh.user ssh.jump ssh.local",
+        "pools.* hosts": "kubelet.* sysctls.* modules packages services files.path files.fromFile "
+        "files.fromEnv files.mode files.owner files.restart",
+        "pools.*": "labels.* taints.key taints.value taints.effect maxUnavailable",
         "hooks": "before_host after_host before_init after_init before_reset",
         "hooks.before_host hooks.after_host": "playbook inputs env",
     }
@@ -81,7 +84,7 @@ _WITHOUT_SECRETS = _paths(
 """Addons declare their own secrets, which `actions/support/declared_secrets.py` hides."""
 PUBLIC = INERT | _WITHOUT_SECRETS
 """These may be shown, except for the credentials in a URL."""
-_KUBELET_LOGIN = _paths({"kubelet": "staticPodURL staticPodURLHeader.*"})
+_KUBELET_LOGIN = _paths({"kubelet pools.*.kubelet hosts.kubelet": "staticPodURL staticPodURLHeader.*"})
 _ARGUMENTS = _paths({_COMPONENTS: "extraArgs.value", "node": "kubeletExtraArgs.value"})
 _PUBLIC_FLAG = re.compile(
     r"cloud-provider|cluster-name|controllers|hostname-override|node-labels|api-audiences|logging-format|"
@@ -119,6 +122,7 @@ def settings(document: object, path: Path = (), name: str = "") -> Iterator[Sett
 
 def is_listed(path: Path, table: frozenset[Path]) -> bool:
     """Return whether the table has the path, or a mapping around it."""
+    path = ("pools", "*", *path[2:]) if path[:1] == ("pools",) else path
     return path in table or any((*path[:length], "*") in table for length in range(1, len(path)))
 
 

@@ -106,6 +106,7 @@ def _addresses(spec: ClusterSpec, inventory: Inventory) -> _Found:
     with contextlib.suppress(errors.ConfigInvalid):
         spec = topology.with_inventory_roles(spec, inventory)
     yield from contradictions.find(spec, inventory)
+    yield from map(_Doubt, contradictions.unknown_pools(spec, inventory))
     given = {"podSubnet": "pod_subnet", "serviceSubnet": "service_subnet"}
     unset = {
         ("networking", key) for key, name in given.items() if name not in spec.networking.model_fields_set

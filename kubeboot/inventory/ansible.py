@@ -17,7 +17,7 @@ from typing import Any
 from kubeboot import errors, programs, user_files
 from kubeboot.config import syntax
 from kubeboot.config.node import NODE_ROLES, Role
-from kubeboot.config.spec import NodeOptions, Taint
+from kubeboot.config.spec import NodeOptions, Placement, Taint
 from kubeboot.inventory import (
     ansible_limits,
     ansible_messages,
@@ -117,7 +117,7 @@ def parse(listed: Mapping[str, Any], path: Path) -> Inventory:
     inventory = Inventory(
         str(path),
         tuple(machines),
-        kubespray_groups.complete(groups),
+        model.with_pools(kubespray_groups.complete(groups), machines),
         cluster,
         str(path.absolute()),
         added_to_groups=kubespray_groups.additions(groups),
@@ -375,12 +375,13 @@ _CONNECTION = "ansible_connection"
 _METHOD = "ansible_become_method"
 _HOST_KEY = "kubeboot_host_key"
 _BUNDLE = "kubeboot_bundle"
+_POOLS = "kubeboot_pools"
 NODE_NAME_VARIABLE = "kube_override_hostname"
 _LABELS, _TAINTS = "node_labels", "node_taints"
 USED = frozenset(
     {
         *(*_HOST, *_USER, *_PORT, *_KEY, *_PASSWORD, *_SUDO, *_SUDO_EXE, *_ARGUMENTS, *_CHECKING, *_ADDRESS),
-        *(_CONNECTION, _METHOD, _HOST_KEY, _BUNDLE, NODE_NAME_VARIABLE, _LABELS, _TAINTS),
+        *(_CONNECTION, _METHOD, _HOST_KEY, _BUNDLE, _POOLS, NODE_NAME_VARIABLE, _LABELS, _TAINTS),
     }
 )
 """The host variables that kubeboot uses."""
@@ -413,6 +414,7 @@ def parse_machine(name: str, roles: Iterable[Role], variables: Variables, folder
             taints=_taints(variables.get(_TAINTS), roles),
         ),
         removed_labels=tuple(sorted(key for key, value in labels.items() if value is None)),
+        placement=Placement(True, _pools(variables.get(_POOLS)), is_complete=True),
         bundle=_text(variables, (_BUNDLE,)),
         node_name=_text(variables, (NODE_NAME_VARIABLE,)) if is_node else None,
     )
@@ -492,6 +494,16 @@ def _label(key: object, value: object) -> tuple[str, str | None]:
     if problem := syntax.check_label_key(name) or syntax.check_label_value(text):
         raise ValueError(f"the label `{name}: {text}`: {problem}")
     return name, None if value is None else text
+
+
+def _pools(value: object) -> tuple[str, ...]:
+    """Parse a list of pools, or their names with commas between them."""
+    if isinstance(value, str):
+        is_list = value.lstrip().startswith("[")
+        value = variable_types.structure(value) if is_list else value.replace(",", " ").split()
+    if not isinstance(value, list | None):
+        raise ValueError(f"{_POOLS} is not a list")
+    return tuple(variable_types.text(name, f"an item of {_POOLS}") for name in value or ())
 
 
 def _host_keys(value: object) -> tuple[str, ...]:

@@ -180,6 +180,17 @@ class Inventory:
         return selected
 
 
+def with_pools(
+    groups: Mapping[str, tuple[str, ...]], machines: Iterable[Machine]
+) -> dict[str, tuple[str, ...]]:
+    """Add a group for each pool into which the list puts a machine. A claim selects no machine."""
+    members = {name: dict.fromkeys(names) for name, names in groups.items()}
+    for machine in machines:
+        for pool in machine.placement.listed:
+            members.setdefault(pool, {})[machine.name] = None
+    return {name: tuple(names) for name, names in members.items()}
+
+
 def excluding(name: str) -> str:
     """Return the option that leaves a machine out, for a hint. The quotes keep a shell from expanding it."""
     return f"--limit {arg('!' + arg(name), own=True)}"
@@ -332,7 +343,7 @@ def read_hosts(spec: ClusterSpec, source: str, written: Mapping[str, str]) -> tu
     groups = {GROUPS[role]: tuple(m.name for m in machines if role in m.roles) for role in ROLES.values()}
     groups = {group: names for group, names in groups.items() if names}
     defaults = Access(key_file=spec.ssh.key_file, options=tuple(spec.ssh.options.items()))
-    inventory = Inventory(source, tuple(machines), groups, defaults=defaults)
+    inventory = Inventory(source, tuple(machines), with_pools(groups, machines), defaults=defaults)
     return inventory, [*problems, *find_problems(inventory)]
 
 

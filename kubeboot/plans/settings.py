@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 
+from kubeboot import errors
 from kubeboot.components.kubelet.config import may_register
 from kubeboot.config import (
     complete,
@@ -24,9 +25,10 @@ from kubeboot.config import (
     stored_pools,
 )
 from kubeboot.config.etcd_access import with_local_etcd
-from kubeboot.config.node import NodeSettings, Role
+from kubeboot.config.node import ROLES, NodeSettings, Role
 from kubeboot.config.problems import Problem
-from kubeboot.config.spec import ClusterSpec, NodeOptions
+from kubeboot.config.rules import all_rules, pool_members
+from kubeboot.config.spec import ClusterSpec, HostEntry, MachineSettings, NodeOptions, Placement
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses
@@ -79,6 +81,13 @@ class ExistingCluster:
 
 def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> ClusterSpec:
     """Return the settings that the cluster will have. Raise ConfigInvalid if they are not allowed."""
+    spec, own = _resolve_cluster(request, cluster), request.spec.placement
+    for problem in pool_members.check_known((), (*own.listed, *own.claimed), spec.pools):
+        raise errors.ConfigInvalid(f"--pool: {problem.message}", hint=problem.fix or "", reason="KB_POOL")
+    return spec
+
+
+def _resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> ClusterSpec:
     if isinstance(cluster, NoCluster):
         placeholders.require_none(request.spec)
         existing_cluster.require_no_default_conflicts(request.default_conflicts)
@@ -193,8 +202,7 @@ def resolve_machine(
 
     `spec` is the result of `resolve_cluster`. `stored`: the cluster's settings, if this run may change them.
     """
-    recorded = stored_pools.parse_record(machine.facts.pool_record).placement
-    spec = spec.placed(pools.over_recorded(spec.placement, recorded, machine.role))
+    spec = spec.placed(pools.over_recorded(spec.placement, _recorded(spec, machine), machine.role))
     existing, keeps_taints, requested_labels = machine.node, False, spec.node.labels
     former_taints: tuple[tuple[str, str, str], ...] = ()
     if existing is not None:
@@ -227,6 +235,18 @@ def resolve_machine(
         former_sans=_removed_sans(applied, spec) if applied else (),
         keeps_timeouts=machine.is_running,
     )
+
+
+def _recorded(spec: ClusterSpec, machine: Machine) -> Placement:
+    """Return the machine's record, without its own settings if no host's entry could have had them."""
+    found = stored_pools.parse_record(machine.facts.pool_record).placement
+    if spec.placement.is_complete or not stored_pools.fields(found.own):
+        return found
+    role = next(name for name, each in ROLES.items() if each == machine.role)
+    fields = {"name": "any", "role": role, "pools": (*found.claimed, *found.listed), **dict(found.own)}
+    problems = all_rules.check(spec.model_copy(update={"hosts": (HostEntry(**fields),)}))
+    is_valid = all(problem.path[:1] != ("hosts",) for problem in problems)
+    return found if is_valid else dataclasses.replace(found, own=MachineSettings())
 
 
 def sets_taints(spec: ClusterSpec) -> bool:

@@ -99,7 +99,8 @@ NEED_TRUST = """
     artifacts.lockFile artifacts.cacheDir artifacts.locked registries registryCredentialsFile kubelet
     dns.corefile dns.extraCorefile audit.policyFile audit.log.path admission oidc containerd patches addons
     addonTemplates node.kubeletExtraArgs node.criSocket hosts.criSocket hosts.ssh.options hosts.ssh.local
-    ssh.options
+    ssh.options pools hosts.pools hosts.kubelet hosts.sysctls hosts.modules hosts.packages hosts.services
+    hosts.files
 """.split()  # noqa: SIM905
 """A new setting is refused. Add it here, or else to `harmless_settings.INERT` once you know that it is."""
 

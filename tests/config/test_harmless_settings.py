@@ -12,6 +12,7 @@ from tests.fakes import schema_paths
 PRIVATE = (
     "extraArgs.value", "kubeletExtraArgs.value", "extraEnvs.value", "snapshots.command", "dns.corefile",
     "dns.extraCorefile", "oidc.requiredClaims.*", "patches.inline.patch", "ssh.options.*",
+    "files.content", "healthCheck",
 )  # fmt: skip
 """A new setting is hidden. Add it here, or else to `harmless_settings` if it cannot have a secret."""
 

@@ -21,6 +21,8 @@ def leaves() -> tuple[str, ...]:
         elif "properties" in shape:
             for name, field in shape["properties"].items():
                 yield from walk(field, (*path, name))
+        elif path == ("pools",):
+            yield from walk(shape["additionalProperties"], (*path, "*"))
         else:
             yield ".".join((*path, "*") if shape.get("type") == "object" else path)
 

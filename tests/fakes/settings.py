@@ -118,6 +118,7 @@ VALUES: Mapping[str, Any] = {
         {"target": "corednsdeployment", "patch": "spec: {strategy: {rollingUpdate: {maxUnavailable: 2}}}"},
     ],
     "addons": {"metrics-server": {}},
+    "pools": {"spare": {"labels": {"use": "none"}, "kubelet": {"maxPods": 50}, "maxUnavailable": 1}},
     "node.labels": {"rack": "a", "disk": "ssd"},
     "node.taints": [{"key": "team", "value": "a", "effect": "PreferNoSchedule"}],
     "node.kubeletExtraArgs": _arguments("v=3"),

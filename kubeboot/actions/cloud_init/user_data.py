@@ -13,7 +13,7 @@ from kubeboot import errors, render
 from kubeboot.actions.cloud_init.credentials import Credentials
 from kubeboot.components.network import metadata_block
 from kubeboot.components.node import first_boot
-from kubeboot.config import endpoint, placeholders, removals, schema, versions
+from kubeboot.config import endpoint, placeholders, pools, removals, schema, versions
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.host import distributions
@@ -76,6 +76,8 @@ def documents(request: Request, credentials: Credentials) -> dict[str, str]:
         "control-plane.yaml": (["join", server, *pin, "--control-plane", *key], control_plane),
         "worker.yaml": (["join", server, *pin], joining),
     }
+    for name in (each for each in spec.pools if each not in pools.IMPLICIT):
+        roles[f"worker-{name}.yaml"] = (["join", server, *pin, "--pool", name], joining)
     if endpoint.runs_haproxy(spec, "load_balancer"):
         roles["load-balancer.yaml"] = (["join", _first_api_server(spec), *pin, "--role", "lb"], joining)
     return {name: _within_limit(name, _cloud_config(request, *role)) for name, role in roles.items()}
@@ -100,6 +102,8 @@ def _first_api_server(spec: ClusterSpec) -> str:
 def _init_settings(spec: ClusterSpec) -> dict[str, Any]:
     placeholders.require_none(spec)
     document = removals.insert(schema.to_document(spec), spec.removed)
+    for pool in filter(None, (document.get("pools") or {}).values()):
+        pool["files"] = [each for each in pool.get("files") or () if each.get("content") is not None]
     if spec.leaves_patch_open and "kubernetesVersion" in document:  # the machines' bundle decides
         document["kubernetesVersion"] = versions.minor_of(spec.kubernetes_version)
     return {name: value for name, value in document.items() if name not in _FLEET_FIELDS and value != {}}

@@ -154,6 +154,8 @@ def _request(params: dict[str, Any], loaded: LoadedConfig, download: Download | 
 def _warnings(loaded: LoadedConfig) -> Iterator[str]:
     if loaded.spec.hosts or loaded.spec.hooks.model_fields_set:
         yield "`hosts` and `hooks` have no effect on user data; only commands that use SSH read them"
+    if any(each.from_file or each.from_env for pool in loaded.spec.pools.values() for each in pool.files):
+        yield "user data omits the pools' files with `fromFile` or `fromEnv`; `kubeboot up` writes them later"
     if loaded.spec.node.labels or loaded.spec.node.taints:
         yield "node.labels and node.taints apply only to the first control plane"
     if loaded.run.token or loaded.run.certificate_key:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kubeboot import errors, printable
-from kubeboot.cli import config_flags, options, prompt, secret_options
+from kubeboot.cli import config_flags, options, pool_option, prompt, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
@@ -90,7 +90,8 @@ def _run(ctx: click.Context, params: dict[str, Any], invitation: EtcdInvitation 
         raise errors.UsageProblem(
             "etcd.external applies only to control planes; this machine will run etcd itself"
         )
-    member_options = EtcdMachineOptions(loaded.spec, invitation, **config_flags.run_fields(ctx, loaded.run))
+    spec = pool_option.placed(loaded.spec)
+    member_options = EtcdMachineOptions(spec, invitation, **config_flags.run_fields(ctx, loaded.run))
     from kubeboot.actions.etcd import member
 
     with command_output.open_output(ctx, dry_run=member_options.dry_run) as emit:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kubeboot import errors, printable, timeouts
-from kubeboot.cli import config_flags, options, secret_options
+from kubeboot.cli import config_flags, options, pool_option, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
@@ -95,6 +95,7 @@ def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None
 @options.kubernetes_version_option
 @options.image_repository_option
 @options.node_name_option
+@pool_option.option
 @options.cri_socket_option
 @options.patches_option
 @options.spec_option(
@@ -184,7 +185,7 @@ def _init_options(ctx: click.Context, params: dict[str, Any]) -> InitOptions:
         token = secret_options.read_token(ctx, None, None, run.token)
     ttl = params["token_ttl"] if params["token_ttl"] is not None else run.token_ttl
     return InitOptions(
-        spec=loaded.spec,
+        spec=pool_option.placed(loaded.spec, params["pool"]),
         token=token,
         token_ttl=timeouts.TOKEN_LIFETIME if ttl is None else ttl,
         certificate_key=key,

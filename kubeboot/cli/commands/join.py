@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kubeboot import errors, timeouts
-from kubeboot.cli import config_flags, options, secret_options
+from kubeboot.cli import config_flags, options, pool_option, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
@@ -55,6 +55,7 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
 )
 @options.certificate_key_options
 @options.node_name_option
+@pool_option.option
 @options.advertise_address_option
 @options.cri_socket_option
 @options.patches_option
@@ -118,7 +119,7 @@ def _join_options(ctx: click.Context, params: dict[str, Any]) -> JoinOptions:
         port=port,
         token=token,
         ca_pins=pins,
-        spec=loaded.spec,
+        spec=pool_option.placed(loaded.spec, params["pool"], is_claim=True),
         role=role,
         certificate_key=key,
         wait=_DEFAULT_WAIT * timeouts.factor() if wait is None else wait,

@@ -8,7 +8,7 @@ from kubeboot.components.control_plane.static_pod import RUNS
 from kubeboot.config import pools, stored_pools
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Check, CheckOnly, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.paths import POOL_RECORD
 from kubeboot.steps import files
@@ -26,7 +26,26 @@ class RemoveRecord(Step):
         target.host.remove(POOL_RECORD)
 
 
+class ReportWithheld(CheckOnly):
+    """Names the files that a machine does not get, because it only claims their pools."""
+
+    paths: tuple[str, ...]
+
+    def check(self, view: View, values: Values) -> Check:
+        return Ok(
+            f"left out {', '.join(self.paths)}: only a listed machine gets its pools' files; add it with "
+            "its pools to `hosts` or your inventory, and run `kubeboot up`"
+        )
+
+
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """Return the steps that record the machine's pools, and say what it does not get from them."""
+    title, paths = "Look for files that are left out", node.pools.withheld
+    report = ReportWithheld(id="pool/withheld", title=title, on=node.name, paths=paths)
+    return (*_record_steps(spec, node), *((report,) if paths else ()))
+
+
+def _record_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the step that writes or removes the file, if the machine needs or has one."""
     own = {name: spec.pools[name] for name in node.pools.names if name in spec.pools}
     copied = {"control_plane": spec.pools, "etcd": own}.get(node.role, {})

@@ -7,15 +7,17 @@ from collections.abc import Iterable, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.setup import endpoint_network
-from kubeboot.config import endpoint, own_address
+from kubeboot.config import endpoint, own_address, stored_pools
 from kubeboot.config.node import NodeSettings
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.spec import ClusterSpec, Placement
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.discovery import record
+from kubeboot.fleet.runs import contradictions
 from kubeboot.fleet.runs.request import Request
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.paths import POOL_RECORD
 from kubeboot.pki import addresses
 from kubeboot.plans import settings, up
 
@@ -66,7 +68,17 @@ def resolve(request: Request, backup: Backup, control_planes: tuple[str, ...]) -
         may_recreate=False,
         keeps_destinations=True,
     )
-    return settings.resolve_cluster(wanted, existing)
+    spec = settings.resolve_cluster(wanted, existing)
+    contradictions.require_pools(spec, options.inventory)
+    return spec
+
+
+def former_placement(backup: Backup, name: str) -> Placement:
+    """Return the pools that a machine of this name had. They are claims, since the user has not listed it."""
+    stored = {machine.name: machine.placement for machine in record.read_machines(backup.api)}
+    saved = backup.files.get(POOL_RECORD) if name == backup.machine else None
+    found = stored_pools.parse_record(saved.data).placement if saved else stored.get(name, Placement())
+    return Placement(claimed=(*found.claimed, *found.listed), own=found.own, is_complete=True)
 
 
 def lost_nodes(former: Iterable[NodeInfo], new: Mapping[str, NodeSettings]) -> tuple[NodeInfo, ...]:

@@ -75,6 +75,12 @@ class RestoreTasks(TaskFactory):
     administrators: str = ""
     """The newest administrators' group in the user's saved kubeconfigs."""
 
+    def _machine_spec(self, machine: ConnectedMachine) -> ClusterSpec:
+        spec = super()._machine_spec(machine)
+        if spec.placement.is_listed or machine.facts.pool_record:
+            return spec
+        return spec.placed(settings.former_placement(self.backup, spec.node.name or machine.name))
+
     def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
         shared = {**self.backup.shared_files, **client_files}
         task = super().create_cluster(machine, shared)

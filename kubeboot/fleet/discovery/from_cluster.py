@@ -23,7 +23,7 @@ from kubeboot.fleet.discovery.heartbeats import Heartbeats
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.inventory import ansible, host_keys
-from kubeboot.inventory.model import Access, Inventory, Machine
+from kubeboot.inventory.model import Access, Inventory, Machine, with_pools
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.paths import ADMIN_CONF
@@ -210,5 +210,5 @@ def _inventory(source: str, listed: reachable.Listed, settings: Mapping[str, Any
         name: tuple(machine.name for machine in listed.machines if role in machine.roles)
         for role, name in ansible.GROUP_OF_ROLE
     }
-    strangers = frozenset(listed.left_out)
+    groups, strangers = with_pools(groups, listed.machines), frozenset(listed.left_out)
     return Inventory(source, listed.machines, groups, settings, is_from_cluster=True, strangers=strangers)

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from kubeboot import errors, unknown
-from kubeboot.config import complete, derived, placeholders, removals, url_credentials
+from kubeboot.config import complete, derived, placeholders, pools, removals, stored_pools, url_credentials
 from kubeboot.config.schema import KIND
-from kubeboot.config.spec import API_VERSION, tuples_to_lists
+from kubeboot.config.spec import API_VERSION, Placement, tuples_to_lists
 from kubeboot.fleet.access import login
 from kubeboot.fleet.discovery import from_cluster
 from kubeboot.fleet.discovery.from_cluster import StoredFleet
+from kubeboot.host.model import machine_addresses
 from kubeboot.inventory.model import GROUPS, Inventory, Machine
+
+_SOURCES = ("content", "fromFile", "fromEnv")
 
 
 def fetch(inventory: Inventory, opener: login.OpenHost) -> StoredFleet:
@@ -37,14 +41,44 @@ def document(stored: StoredFleet, written: Mapping[str, Any], warn: Callable[[st
     )
     written = tuples_to_lists(dict(written))
     listed = (each for each in written.get("hosts") or () if not url_credentials.are_in(each))
-    logins = {each["name"]: each.get("ssh") or {} for each in listed}
+    entries = {each["name"]: each for each in listed}
     head = {"apiVersion": API_VERSION, "kind": KIND, "clusterID": spec.cluster_id, "complete": True}
     head = {name: value for name, value in head.items() if value}
     fields = removals.with_values({**head, **complete.printed(spec)}, _not_stored(written, warn))
+    for name, pool in fields.get("pools", {}).items():
+        pool.update(_sources(pool, derived.value_at(written, ("pools", name)) or {}))
+    placements = {each.name: _placement(each, stored) for each in inventory.machines}
+    fields["hosts"] = [_host(m, placements[m.name], entries.get(m.name)) for m in inventory.machines]
     if placeholders.are_in(fields):
         warn("`***` stands for a secret that this cluster keeps; a new cluster needs the real value")
-    hosts = [_host(each, logins.get(each.name)) for each in inventory.machines]
-    return {**fields, "hosts": hosts}
+    if spec.pools and (unlisted := [name for name, each in placements.items() if not each.is_listed]):
+        warn(f"add the pools of {', '.join(unlisted)}: those that a machine only claims are not printed")
+    return fields
+
+
+def _placement(machine: Machine, stored: StoredFleet) -> Placement:
+    """Return what the user's list or `init` has given the machine, without the pools that are gone."""
+    found = machine.placement
+    if machine.address in machine_addresses(stored.origin) and machine.role == "control_plane":
+        recorded = stored_pools.parse_record(stored.origin.pool_record).placement
+        found = pools.over_recorded(found, recorded, machine.role)
+    return dataclasses.replace(
+        found, listed=tuple(each for each in found.listed if each in stored.spec.pools)
+    )
+
+
+def _sources(printed: Mapping[str, Any], written: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    """Yield a pool's or a host's files and check, with what only the user's file knows about them."""
+    known = {
+        each.get("path"): {"content": None, **{name: each[name] for name in _SOURCES if name in each}}
+        for each in written.get("files") or ()
+        if not url_credentials.are_in(each)
+    }
+    if files := [each | known.get(each["path"], {}) for each in printed.get("files", ())]:
+        yield "files", [{name: value for name, value in each.items() if value is not None} for each in files]
+    command = written.get("healthCheck")
+    if "healthCheck" in printed and command and not url_credentials.are_in(command):
+        yield "healthCheck", command
 
 
 def _not_stored(
@@ -60,9 +94,9 @@ def _not_stored(
             yield path, value
 
 
-def _host(machine: Machine, written: Mapping[str, Any] | None) -> dict[str, Any]:
+def _host(machine: Machine, placement: Placement, written: Mapping[str, Any] | None) -> dict[str, Any]:
     """Return the machine's entry, with the login in the user's file if that lists it."""
-    access = machine.access
+    access, own = machine.access, url_credentials.hide(stored_pools.entry(placement))
     ssh = {
         "host": None if access.host == machine.address else access.host,
         "user": access.user,
@@ -75,7 +109,9 @@ def _host(machine: Machine, written: Mapping[str, Any] | None) -> dict[str, Any]
         "name": machine.name,
         "role": GROUPS[machine.role].replace("_", "-"),
         "address": machine.address,
-        "ssh": {name: value for name, value in ssh.items() if value} if written is None else written,
+        "ssh": written.get("ssh") if written else {name: value for name, value in ssh.items() if value},
         **machine.node.model_dump(mode="json", by_alias=True, include={"labels", "taints", "cri_socket"}),
+        **own,
+        **dict(_sources(own, written or {})),
     }
     return {name: value for name, value in entry.items() if value not in (None, {})}

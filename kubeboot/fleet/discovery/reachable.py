@@ -62,6 +62,7 @@ def machines(found: Members, origin: Origin) -> Listed:
     added = (*(each for each in others if each not in doubtful), *_confirmed(doubtful, origin))
     words = collections.Counter(word for each in kept for word in {each.name, each.address, each.access.host})
     words.update(word for each in added for word in {each.name, *each.addresses[:1]})
+    words.update({*origin.spec.pools, *(pool for each in kept for pool in each.placement.listed)})
     names = {machine.name for machine in kept}
     for member in added:
         name = _unique_name(member, names) if _is_ambiguous(member, words) else member.name

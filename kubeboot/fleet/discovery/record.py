@@ -14,7 +14,7 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
 from kubeboot.config import cri, stored_pools, syntax, workstation_paths
-from kubeboot.config.spec import NodeOptions, Taint
+from kubeboot.config.spec import NodeOptions, Placement, Taint
 from kubeboot.inventory import host_keys, model
 from kubeboot.inventory.host_keys import KnownHostsLines
 from kubeboot.inventory.model import GROUPS, Access, Inventory, Machine, parse_host_key, unsafe_values
@@ -204,7 +204,7 @@ def _data(machine: Machine) -> dict[str, Any]:
     access, node = machine.access, machine.node
     joined = {"machine_id": machine.machine_id, "member_name": machine.member_name}
     joined |= {"node_uid": machine.node_uid} if machine.node_uid else {}
-    placement = stored_pools.entry(machine.placement)
+    placement = stored_pools.entry(machine.placement) if machine.placement.is_listed else None
     return {
         "name": machine.name,
         "roles": sorted(GROUPS[role] for role in machine.roles),
@@ -214,7 +214,7 @@ def _data(machine: Machine) -> dict[str, Any]:
         "bundle": machine.bundle,
         "node_name": machine.node_name,
         **({"cri_socket": node.cri_socket} if node.cri_socket else {}),
-        **({"placement": placement} if placement else {}),
+        **({} if placement == {} else {"placement": placement}),
         **(joined if machine.machine_id else {}),
         "access": {
             "host": access.host or (machine.address if access.local else None),
@@ -246,7 +246,8 @@ def _cri_socket(endpoint: str | None) -> str | None:
 
 
 def _machine(data: Mapping[str, Any]) -> Machine:
-    access = data["access"]
+    """The placement is null for a machine that --from has stored although no user has listed it."""
+    access, placement = data["access"], data.get("placement", {})
     taints = (
         None
         if data["taints"] is None
@@ -267,7 +268,7 @@ def _machine(data: Mapping[str, Any]) -> Machine:
         node=NodeOptions(
             labels=dict(data["labels"]), taints=taints, cri_socket=_cri_socket(data.get("cri_socket"))
         ),
-        placement=stored_pools.parse_entry(data.get("placement", {})),
+        placement=Placement() if placement is None else stored_pools.parse_entry(placement),
         bundle=data.get("bundle"),
         node_name=_node_name(data.get("node_name")),
         machine_id=str(data.get("machine_id", "")),

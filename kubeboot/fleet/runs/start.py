@@ -24,7 +24,7 @@ from kubeboot.fleet.discovery import (
 )
 from kubeboot.fleet.discovery.discover import Discovery
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.fleet.runs import complete_file, key_guard, run_settings
+from kubeboot.fleet.runs import complete_file, contradictions, key_guard, run_settings
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.hooks import Hooks
@@ -113,6 +113,7 @@ def start_run(examined: Examined, *, dry_run: bool = False) -> FleetRun:
     file = complete_file.read(request.options, found) if purpose.changes_settings else None
     options = dataclasses.replace(request.options, spec=file.spec) if file else request.options
     spec = run_settings.resolve(options, given, found, emit, has_stages=purpose.changes_settings)
+    contradictions.require_pools(spec, options.inventory)
     if purpose.changes_settings:
         spec = _complete_settings(examined, spec, dry_run=dry_run)
     run = _assemble(examined, spec, given, None, dry_run=dry_run)

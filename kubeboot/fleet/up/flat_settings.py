@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from kubeboot.config import addons, secret_settings, workstation_paths
+from kubeboot.config import addons, secret_settings, stored_pools, workstation_paths
 from kubeboot.config.problems import format_path
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.fleet.discovery import members, record
@@ -55,13 +55,16 @@ def requested(request: Request) -> Settings:
     """Return what the user's files and flags say, wherever these files are."""
     options = request.given
     document = options.spec.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude=_UNREVIEWED)
-    document = workstation_paths.replaced(document, lambda at, path: "PATH")
-    machines = {
-        each.name: {**_describe(each), "ssh": [each.access.host, each.access.port]}
+    document["hosts"] = {
+        each.name: {
+            **_describe(each),
+            **each.placement.own.model_dump(mode="json", by_alias=True, exclude_defaults=True),
+            "ssh": [each.access.host, each.access.port],
+        }
         for each in options.inventory.machines
     }
     return {
-        **_flatten({**document, "hosts": machines}, options.spec),
+        **_flatten(workstation_paths.replaced(document, lambda at, path: "PATH"), options.spec),
         **{format_path(path): Value("null", "null") for path in options.spec.removed},
         **dict(_templates(options.spec)),
         **{f"hooks.{name}": _hidden(digest) for name, digest in request.hooks.digests.items()},
@@ -80,6 +83,7 @@ def _of_cluster(spec: ClusterSpec, node: NodeOptions, machines: Iterable[Machine
         **configmaps.cluster_document(spec, spec.control_plane_endpoint or ""),
         "addons": {name: _options(spec, name) for name in enabled},
         "node": node.model_dump(mode="json", by_alias=True, exclude={"cri_socket"}),
+        "pools": stored_pools.document(spec.pools),
         "hosts": {each.name: _describe(each) for each in machines},
     }
     del document["apiVersion"], document["kind"]
@@ -98,7 +102,8 @@ def _options(spec: ClusterSpec, name: str) -> dict[str, Any]:
 
 def _describe(machine: Machine) -> dict[str, Any]:
     node = machine.node.model_dump(mode="json", by_alias=True, include={"labels", "taints", "cri_socket"})
-    return {"role": machine.role.replace("_", "-"), "address": machine.address, **node}
+    placement = stored_pools.entry(machine.placement)
+    return {"role": machine.role.replace("_", "-"), "address": machine.address, **node, **placement}
 
 
 def _templates(spec: ClusterSpec) -> Iterator[tuple[str, Value]]:

@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 OTHER = {"none": "wireguard", "wireguard": "none"}
 NO_PROTECTION = (
     "controlPlaneEndpoint", "single", "saveMemory", "tuneResources", "networking.mtu", "apiServer.certSANs",
-    "networking.ciliumPorts",
+    "networking.ciliumPorts", "pools",
     "etcd.serverCertSANs", "etcd.peerCertSANs", "etcd.defragmentation", "etcd.snapshots.enabled",
     "etcd.snapshots.schedule", "etcd.snapshots.keep", "etcd.snapshots.maxAgeDays", "etcd.snapshots.directory",
     "loadBalancer.virtualIP", "dns", "audit.log", "registryCredentialsFile", "addonTemplates",

@@ -1,0 +1,185 @@
+"""The cluster remembers pools and their machines, and a machine's claim never becomes the user's entry."""
+
+from __future__ import annotations
+
+import functools
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from kubeboot.paths import POOL_RECORD
+from tests.fakes.datacentre import earlier
+from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.clusters import OLD, Cluster, Report, created
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+SECRET = {"KEY": "canary-of-a-variable"}
+POOLS: dict[str, Any] = {
+    "all": {"files": [{"path": "/etc/everywhere", "content": "canary-inline\n"}]},
+    "storage": {
+        "kubelet": {"maxPods": 61},
+        "labels": {"node-role.kubernetes.io/storage": "", "disk": "ssd"},
+        "files": [{"path": "/etc/storage-key", "fromEnv": "KEY"}],
+        "healthCheck": "true canary-of-a-check",
+    },
+    "small": {"kubelet": {"maxPods": 21}},
+}
+PLACED = {"w-1": {"pools": ["storage"], "kubelet": {"podPidsLimit": 777}}}
+
+
+def config(cluster: Cluster, placed: dict[str, Any], **settings: object) -> str:
+    """Write a Cluster file, with further fields for some hosts."""
+    hosts = [
+        {"name": name, "address": cluster[name].address, **placed.get(name, {})}
+        | ({"role": "control-plane"} if name.startswith("cp") else {})
+        for name in cluster.names
+    ]
+    return cluster.centre.config({}, hosts=hosts, **settings)
+
+
+def run(cluster: Cluster, line: str, placed: dict[str, Any] = PLACED, **settings: object) -> Report:
+    return cluster.run_on("workstation", f"{line} --config {config(cluster, placed, **settings)}", env=SECRET)
+
+
+def from_cluster(cluster: Cluster, line: str) -> Report:
+    return cluster.run_on("workstation", f"{line} --from {cluster['cp-1'].address}", env=SECRET)
+
+
+def join(cluster: Cluster, machine: str, flags: str = "") -> Report:
+    line = cluster.centre.run("token create --print-join-command", on="cp-1").out.partition("kubeboot ")[2]
+    return cluster.run_on(machine, f"{line.strip()} --node-name {machine} {flags}")
+
+
+def stored_pools(cluster: Cluster) -> Any:
+    data = cluster.store.get("configmaps", "kube-system/kubeboot-config")["data"]
+    assert "pools" not in yaml.safe_load(data["cluster.yaml"]), "release 1.4 would refuse it"
+    return yaml.safe_load(data.get("pools.yaml", "{}"))
+
+
+def max_pods(cluster: Cluster, name: str) -> set[str]:
+    files = (path for path in cluster[name].files if path.startswith("/var/lib/kubelet/config.yaml"))
+    lines = (line for path in files for line in cluster[name].content(path).decode().splitlines())
+    return {line.split()[1] for line in lines if line.startswith("maxPods:")}
+
+
+@functools.cache
+def _pooled() -> Cluster:
+    cluster = created("cp-1 w-1").fork()
+    run(cluster, "up", pools=POOLS, complete=True).require_success()
+    return cluster
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    return _pooled().fork()
+
+
+def test_nothing_that_is_stored_has_a_content_a_source_or_a_command(cluster: Cluster) -> None:
+    assert stored_pools(cluster)["storage"]["files"] == [{"path": "/etc/storage-key", "content": "***"}]
+    records = b"".join(cluster[name].content(POOL_RECORD) for name in cluster.names).decode()
+    text = json.dumps(cluster.store.list("configmaps")) + records
+    assert "canary" not in text and "fromEnv" not in text
+
+
+def test_no_run_without_the_pools_changes_anything(cluster: Cluster) -> None:
+    assert not from_cluster(cluster, "up").changed
+    plan = run(cluster, "plan")
+    assert plan.code == 0 and plan.last["lacking"] == ["pools.all", "pools.small", "pools.storage"]
+    assert "w-1" not in join(cluster, "w-1").changed
+    cluster.run_on("cp-1", "init").require_success()
+    assert run(cluster, "plan", pools=POOLS).code == 0
+
+
+def test_the_printed_file_has_an_empty_plan(cluster: Cluster) -> None:
+    for source in (f"--from {cluster['cp-1'].address}", f"--config {config(cluster, PLACED, pools=POOLS)}"):
+        text = cluster.centre.run(f"config print --running {source}").out
+        assert yaml.safe_load(text)["hosts"][1]["pools"] == ["storage"]
+        assert ("fromEnv: KEY" in text) == source.startswith("--config")
+        plan = cluster.run_on("workstation", f"plan --config {cluster.centre.write('printed.yaml', text)}")
+        assert plan.code == 0 and not plan.last["lacking"], plan.last
+
+
+def test_a_given_pool_replaces_the_stored_one_and_null_or_a_complete_file_removes_it(
+    cluster: Cluster,
+) -> None:
+    run(cluster, "up", pools={"small": {"labels": {"a": "b"}}, "all": None}).require_success()
+    assert stored_pools(cluster).keys() == {"small", "storage"}
+    assert stored_pools(cluster)["small"] == {"labels": {"a": "b"}}
+    run(cluster, "up", complete=True).require_refusal("KB_POOL", "no pool `storage`")
+    run(cluster, "up --health-check true", {}, complete=True).require_success()
+    assert not stored_pools(cluster) and not any(POOL_RECORD in cluster[name].files for name in cluster.names)
+
+
+def test_a_reviewed_plan_shows_and_covers_only_its_pools(cluster: Cluster) -> None:
+    moved, pools = {"w-1": {"pools": ["small"]}}, POOLS | {"small": {"kubelet": {"maxPods": 22}}}
+    plan = run(cluster, "plan --out a.plan", moved, pools=pools)
+    names = {"hosts.w-1.pools", "hosts.w-1.kubelet.podPidsLimit", "pools.small.kubelet.maxPods"}
+    assert {each["name"] for each in plan.last["settings"]} == names
+    assert "canary-of" not in plan.out
+    edited = pools | {"all": {"files": [{"path": "/etc/everywhere", "content": "other"}]}}
+    run(cluster, "up --plan a.plan", moved, pools=edited).require_refusal("KB_PLAN", "pools.all.files")
+    for _ in range(2):
+        run(cluster, "up --plan a.plan", moved, pools=pools).require_success()
+    assert max_pods(cluster, "w-1") == {"22"}
+    run(cluster, "up", pools=pools, kubernetesVersion="1.37").require_refusal("KB_IMMUTABLE", "w-1")
+
+
+@pytest.mark.parametrize("is_inventory_stored", [True, False])
+def test_a_claim_gets_no_file_and_never_becomes_an_entry(cluster: Cluster, is_inventory_stored: bool) -> None:
+    if not is_inventory_stored:
+        cluster.store.delete("secrets", "kube-system/kubeboot-fleet")
+    join(cluster, "w-2", "--pool storag").require_refusal("KB_POOL", "did you mean `storage`")
+    join(cluster, "w-2", "--pool control-plane").require_refusal("KB_USAGE", "that role")
+    joined = join(cluster, "w-2", "--pool storage")
+    assert any("/etc/everywhere, /etc/storage-key" in each for each in joined.warnings), joined.warnings
+    assert "w-2" not in join(cluster, "w-2").changed
+    forged = json.loads(cluster["w-2"].content(POOL_RECORD)) | {"isListed": True}
+    forged["entry"] = {"pools": ["storage", "control-plane"]}
+    cluster["w-2"].write(POOL_RECORD, json.dumps(forged).encode(), 0o600)
+    for _ in range(2):
+        from_cluster(cluster, f"up --config {cluster.centre.config({}, pools=POOLS)}").require_success()
+    assert max_pods(cluster, "w-2") == {"61"}
+    assert cluster["w-2"].files.keys().isdisjoint(("/etc/everywhere", "/etc/storage-key"))
+    assert "node-role.kubernetes.io/storage" not in cluster.store.get("nodes", "w-2")["metadata"]["labels"]
+    assert cluster["w-1"].content("/etc/storage-key") == SECRET["KEY"].encode()
+    printed = cluster.centre.run(f"config print --running --from {cluster['cp-1'].address}")
+    assert "pools" not in yaml.safe_load(printed.out)["hosts"][2] and "w-2" in printed.err
+    run(cluster.only("cp-1 w-1 w-2"), "up", pools=POOLS).require_success()
+    assert "61" not in max_pods(cluster, "w-2") and "/etc/everywhere" in cluster["w-2"].files
+
+
+def test_limit_takes_the_name_of_a_pool(cluster: Cluster) -> None:
+    inventory = json.loads(
+        Path(cluster.centre.directory, cluster.centre.inventory(cluster.machines)).read_text()
+    )
+    inventory["_meta"]["hostvars"]["w-1"]["kubeboot_pools"] = "small, storage"
+    for source in (
+        f"--from {cluster['cp-1'].address}",
+        f"--config {config(cluster, PLACED)}",
+        f"-i {cluster.centre.write('pools.json', json.dumps(inventory))}",
+    ):
+        for pool, name in (("storage", "w-1"), ("control-plane", "cp-1")):
+            assert cluster.run_on("workstation", f"plan --limit {pool} {source}").states.keys() == {name}
+
+
+def test_init_puts_its_machine_into_a_pool_for_good() -> None:
+    cluster = Cluster(DataCentre(), "cp-1")
+    file = cluster.centre.config({}, kubernetesVersion=OLD, pools=POOLS)
+    cluster.run_on("cp-1", f"init --config {file} --pool storage", env=SECRET).require_success()
+    assert "cp-1" not in from_cluster(cluster, "up").changed
+    from_cluster(cluster, "upgrade apply 1.37 --yes --health-check true").require_success()
+    assert max_pods(cluster, "cp-1") == {"61"}
+    assert cluster["cp-1"].content("/etc/storage-key") == SECRET["KEY"].encode()
+
+
+def test_a_cluster_of_the_last_release_gets_nothing_from_pools() -> None:
+    cluster = earlier.revived(earlier.V1_4)
+    report = cluster.run("up")
+    report.require_success()
+    assert not [each for each in report.of_kind("StepEvent") if each["step"].startswith("pool/")]
+    assert not stored_pools(cluster) and not any(POOL_RECORD in cluster[name].files for name in cluster.names)
+    assert report.disruptions == []
