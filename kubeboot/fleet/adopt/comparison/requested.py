@@ -7,10 +7,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import render
-from kubeboot.config import derived, security
+from kubeboot.components.node.pool_markers import marker
+from kubeboot.config import derived, pool_marks, security
 from kubeboot.config.derived import value_at
 from kubeboot.config.patches import user_patches
-from kubeboot.config.spec import ClusterSpec, Component, Patch
+from kubeboot.config.spec import ClusterSpec, Component, Patch, Taint
 from kubeboot.fleet.adopt.comparison import documents, intended
 from kubeboot.fleet.adopt.comparison.component_config import without_zeros
 from kubeboot.fleet.adopt.comparison.differences import Condition, Difference, Path, Rule, always, field_name
@@ -28,7 +29,19 @@ def for_machine(run: FleetRun, task: Task) -> tuple[Rule, ...]:
     facts, spec = staged_run.require_cluster(run).facts, run.given_spec
     if facts.adoption and facts.adoption.started_at:
         spec = spec.model_copy(update={"node": run.factory.spec.node, "profile": facts.spec.profile})
-    return rules(up.machine_spec(spec, task.machine.entry))
+    spec, node = up.machine_spec(spec, task.machine.entry), task.node
+    if node is None:
+        return rules(spec)
+    labels, taints = pool_marks.labels(node.marks.given), pool_marks.taints(node.marks.given)
+    own = {
+        "labels": {**spec.node.labels, **labels, **dict.fromkeys(map(marker, node.marks.vouched), "")},
+        "taints": (
+            *(spec.node.taints or ()),
+            *(Taint.model_construct(key=k, value=v, effect=e) for k, v, e in taints),
+        ),
+    }
+    kubelet = derived.kubelet_over(spec.kubelet, node.pools.kubelet)
+    return rules(spec.model_copy(update={"kubelet": kubelet, "node": spec.node.model_copy(update=own)}))
 
 
 def rules(spec: ClusterSpec) -> tuple[Rule, ...]:
