@@ -32,7 +32,7 @@ from kubeboot.config.spec import ClusterSpec, HostEntry, MachineSettings, NodeOp
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses
-from kubeboot.plans import node_settings
+from kubeboot.plans import node_marks, node_settings
 
 
 @dataclasses.dataclass(frozen=True)
@@ -178,6 +178,8 @@ class ExistingNode:
     """The addresses that the Node reports."""
     applied: ClusterSpec | None = None
     """The cluster's settings as they were last applied to this control plane."""
+    pooled: frozenset[str] = frozenset()
+    """The names of the labels and taints that the kubelet's files have from pools. `options` lacks them."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -193,6 +195,8 @@ class Machine:
     """Whether the machine is already part of a cluster that responds."""
     applied: ClusterSpec | None = None
     """The settings that were last applied to a dedicated etcd machine."""
+    own: NodeOptions | None = None
+    """The part of the section `node` that is for this machine alone; None if the run does not know it."""
 
 
 def resolve_machine(
@@ -224,7 +228,7 @@ def resolve_machine(
         spec = own_address.generalize(spec, (node.address,))
     labels = {str(path[2]) for path in spec.removed if path[:-1] == ("node", "labels")}
     applied = machine.applied or (existing.applied if existing else None)
-    return spec, dataclasses.replace(
+    node = dataclasses.replace(
         node,
         has_pool_record=bool(machine.facts.pool_record),
         keeps_taints=keeps_taints,
@@ -235,6 +239,7 @@ def resolve_machine(
         former_sans=_removed_sans(applied, spec) if applied else (),
         keeps_timeouts=machine.is_running,
     )
+    return spec, node_marks.add(node, spec, stored, machine.own, existing.pooled if existing else frozenset())
 
 
 def _recorded(spec: ClusterSpec, machine: Machine) -> Placement:

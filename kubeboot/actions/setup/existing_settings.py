@@ -183,13 +183,13 @@ def read_node(host: HostView, member: Member | None, nodes: Iterable[NodeInfo] =
     """Return this machine's Node with its kubelet options; None if the machine has not joined yet."""
     if member is None or not member.node:
         return None
-    options, _ = batch_reads.fetch_and_read(host, lambda: _node_options(host)) or (None, frozenset())
+    options, pooled = batch_reads.fetch_and_read(host, lambda: _node_options(host)) or (None, frozenset())
     reported = next((node.addresses for node in nodes if node.name == member.node), ())
     applied = None
     if member.role == "control_plane":
         with contextlib.suppress(errors.ConfigInvalid):
             applied = batch_reads.fetch_and_read(host, lambda: cluster_description.read_description(host))
-    return ExistingNode(member.node, member.role, options, reported, applied)
+    return ExistingNode(member.node, member.role, options, reported, applied, pooled)
 
 
 def _addresses(facts: Facts) -> frozenset[str]:

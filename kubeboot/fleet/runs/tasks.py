@@ -322,7 +322,9 @@ class TaskFactory:
         source = None if machine.entry.address else _find_address(spec, machine, peer)
         applied = etcd_machine.read_description(machine.view()) if machine.role == "etcd" else None
         existing = _read_node(machine, cluster)
-        found = settings.Machine(machine.facts, machine.role, existing, source, is_running, applied)
+        found = settings.Machine(
+            machine.facts, machine.role, existing, source, is_running, applied, machine.entry.node
+        )
         stored = cluster.facts.spec if cluster else None
         return settings.resolve_machine(spec, found, stored=stored)
 
