@@ -58,6 +58,8 @@ class NodeSettings:
     address: str
     role: Role
     pools: PoolSettings = dataclasses.field(default=PoolSettings(), kw_only=True, hash=False)
+    undoes_pools: bool = dataclasses.field(default=False, kw_only=True)
+    """Whether pools have changed the machine before, and this run knows which ones it has now."""
     has_pool_record: bool = dataclasses.field(default=False, kw_only=True)
     ipv6_address: str = ""
     """The Node's second address in a dual-stack cluster."""

@@ -10,6 +10,8 @@ from typing import Any
 from kubeboot.config import derived
 from kubeboot.config.node import NODE_ROLES, ROLES, PoolSettings, Role
 from kubeboot.config.spec import ClusterSpec, MachineFile, MachineSettings, Placement, Pool
+from kubeboot.config.syntax import unit_name
+from kubeboot.config.sysctls import canonical
 
 ALL = "all"
 IMPLICIT = (ALL, *ROLES)
@@ -65,10 +67,12 @@ def resolve(spec: ClusterSpec, role: Role) -> PoolSettings:
     found = PoolSettings(
         names=own,
         trusted=frozenset(trusted),
-        sysctls={key: str(value) for each in layers for key, value in each.sysctls.items()},
-        modules=tuple(dict.fromkeys(name for each in layers for name in each.modules)),
+        sysctls={
+            canonical(key): str(value).strip() for each in layers for key, value in each.sysctls.items()
+        },
+        modules=tuple(dict.fromkeys(name.replace("-", "_") for each in layers for name in each.modules)),
         packages=tuple(dict.fromkeys(name for each in layers for name in each.packages)),
-        services=tuple(dict.fromkeys(name for each in layers for name in each.services)),
+        services=tuple(dict.fromkeys(unit_name(name) for each in layers for name in each.services)),
         files=tuple(files.values()),
         withheld=tuple(dict.fromkeys(f.path for each in layers for f in each.files if f.path not in files)),
     )

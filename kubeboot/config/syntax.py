@@ -41,6 +41,12 @@ def check_pool_name(text: str) -> str | None:
     return None if is_valid else "is not a pool's name: use up to 63 lower-case letters, digits, `-` and `_`"
 
 
+def unit_name(name: str) -> str:
+    """Complete the name of a systemd unit, as systemctl does."""
+    has_type = re.fullmatch(r".+\.(service|socket|timer|path|mount|automount|target)", name)
+    return name if has_type else f"{name}.service"
+
+
 def check_subdomain(name: str) -> str | None:
     """Check an RFC 1123 subdomain, which consists of labels separated by dots."""
     if len(name) > 253:

@@ -120,6 +120,8 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
         run.last_working.save(step, view, changes)
         run.failpoints.reached(step.id, "journal")
         _apply(step, target, cache, guard, run)
+        if isinstance(journal, Journal) and (subjects := step.given_back(target.view)):
+            journal.forget(subjects)
     elif not isinstance(result, Ok):
         raise _cannot_apply(step, result)
     elif claimed := tuple(step.undo_without_change(view)):

@@ -7,6 +7,7 @@ From the start of an adoption of another installer's cluster, every run writes t
 `undo`, with which a reset removes that cluster completely, and `before`, which rolls back the adoption.
 
 Entries with `wrote` record the files and objects that steps have written, so that manual edits can be found.
+An entry with `forgotten` ends the undos of its subjects, which have their earlier state again.
 The last entry with `format` has the format of the machine's state.
 """
 
@@ -114,6 +115,7 @@ def _is_well_formed(entry: Mapping[str, Any]) -> bool:
             entry["step"] if undos else entry.get("step", ""),
             entry.get("run", ""),
             *entry.get("adopted", ()),
+            *entry.get("forgotten", ()),
             *(each.fingerprint for each in versions),
         )
     except malformed.SYMPTOMS:
@@ -180,6 +182,8 @@ def _written(data: bytes) -> Written:
 def _undos(data: bytes, kind: Kind) -> tuple[tuple[str, Undo], ...]:
     oldest: dict[str, tuple[str, Undo]] = {}
     for entry in _entries(data):
+        for subject in entry.get("forgotten", ()):
+            oldest.pop(subject, None)
         for encoded in entry.get(kind, entry.get("undo", ())):
             undo = engine_undo.decode(encoded)
             oldest.setdefault(engine_undo.subject(undo), (entry["step"], undo))
@@ -234,6 +238,17 @@ class Journal:
             if new := self._new(changes):
                 self._unwritten.append(_with_time({"step": step, **self._encode(new)}))
             self._subjects.update(engine_undo.subject(undo) for undo in new)
+        self._flush()
+
+    def forget(self, subjects: Sequence[str]) -> None:
+        """Record that these subjects are no longer kubeboot's. The next change records their state anew."""
+        paths = {subject.removeprefix("path:"): () for subject in subjects if subject.startswith("path:")}
+        with self._lock:
+            self._subjects.difference_update(subjects)
+            self._earlier_subjects = self._earlier_subjects.difference(subjects)
+            self._versions.update(paths)
+            self._unwritten_versions.update(paths)
+            self._unwritten.append(_with_time({"forgotten": list(subjects)}))
         self._flush()
 
     @property

@@ -311,6 +311,10 @@ class Step:
         """Create the desired state. Must be safe to repeat after an interruption at any point."""
         raise NotImplementedError
 
+    def given_back(self, view: View) -> Sequence[str]:
+        """Return the subjects of undos that `apply` has carried out, which the journal then forgets."""
+        return ()
+
     def before_restore(self, target: Target) -> None:
         """Stop whatever must not be running during a rollback to the last working configuration.
 

@@ -143,6 +143,10 @@ class HostView(Protocol):
         """Return whether systemd is stopping the machine."""
         ...
 
+    def has_package(self, name: str) -> bool:
+        """Return whether a package of this name, or one that provides it, is installed."""
+        ...
+
     def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
         """Return the files that dpkg or rpm has installed at or below these paths."""
         ...

@@ -243,6 +243,10 @@ class CommandView(abc.ABC):
         """Return whether systemd is stopping the machine."""
         return self._query(os_updates.is_shutting_down())
 
+    def has_package(self, name: str) -> bool:
+        """Return whether a package of this name, or one that provides it, is installed."""
+        return self._query(packages.is_installed(name))
+
     def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
         """Return the files that dpkg or rpm has installed at or below these paths."""
         return self._query(packages.list_files(paths))

@@ -25,7 +25,8 @@ from kubeboot.pki.addresses import is_ip
 
 UNIT_PROPERTIES = ",".join(
     ("LoadState", "ActiveState", "UnitFileState", "MainPID", "Result", "NRestarts", "NeedDaemonReload",
-     "InactiveExitTimestampMonotonic")
+     "InactiveExitTimestampMonotonic", "Type", "RemainAfterExit", "ConditionResult",
+     "ConditionTimestampMonotonic")
 )  # fmt: skip
 ABSENT_STATUS = 44
 """The exit status of our scripts for "does not exist"."""

@@ -85,7 +85,10 @@ class PackageManager:
     """The manager does not download its package lists automatically, and cloud images have none."""
 
 
-_APT_OPTIONS = ("--yes", "--no-install-recommends", "--no-remove", "-o", "Dpkg::Options::=--force-confold")
+_APT_OPTIONS = (
+    "--yes", "--no-install-recommends", "--no-remove", "-o", "Dpkg::Options::=--force-confold",
+    "-o", "APT::Cmd::Pattern-Only=true",  # An unknown name with a dot would be a regular expression.
+)  # fmt: skip
 _DNF_INSTALL = ("--assumeyes", "--setopt=install_weak_deps=False", "install")
 _ZYPPER_INSTALL = ("--non-interactive", "install", "--no-recommends")
 MANAGERS = (

@@ -222,7 +222,7 @@ class LocalHost(LocalView, CommandTarget):
         with files.wrap_os_errors(f"sysctl {key}"):
             if not Path(path).exists():
                 raise CommandFailed(f"there is no sysctl {key} on {self.name}", host=self.name)
-            Path(path).write_text(value, encoding="utf-8")
+            Path(path).write_text(f"{value}\n", encoding="utf-8")
 
     def kill(self, pid: int, signal: int) -> None:
         """Send a signal to a process, if it still exists."""

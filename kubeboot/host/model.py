@@ -56,6 +56,10 @@ class Unit:
     restarts: int = 0
     stale: bool = False
     never_ran: bool = False
+    is_static: bool = False
+    """It cannot be enabled itself."""
+    has_finished: bool = False
+    """It was started and is rightly inactive: it runs only once, or one of its conditions is not met."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -393,6 +397,8 @@ class Facts:
     """The kubelet has a kubeconfig."""
     kept_containerd: str = ""
     """The first line of `config.containerd.KEPT`."""
+    has_pool_changes: bool = False
+    """Pools have changed files, modules or sysctls on the machine since it was set up."""
     pool_record: str = dataclasses.field(default="", repr=False)
     """The first line of `paths.POOL_RECORD`."""
     cri_socket: str = ""
@@ -473,6 +479,7 @@ def _facts(fields: _Fields) -> Facts:
         cgroup_v2="cgroup_v2" in fields,
         joined="joined" in fields,
         kept_containerd=_last(fields, "kept_containerd"),
+        has_pool_changes=bool(_last(fields, "pool_changes")),
         pool_record=_last(fields, "pool_record"),
         kubelet_certificate="".join(fields.get("kubelet_certificate", ())),
         cri_socket=_last(fields, "cri_socket") or _word(fields, "kubelet_endpoint", 1).strip("\"'"),

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 
 from kubeboot.host import sshd
 from kubeboot.host.command import Command, Query
-from kubeboot.host.commands import sh
+from kubeboot.host.commands import ABSENT_STATUS, sh
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import PackagedFile
 
@@ -106,6 +106,22 @@ def install(manager: PackageManager, names: Iterable[str], lock_seconds: int = L
 def proxy_input(variables: Mapping[str, str]) -> bytes:
     """Proxy variables as lines, with names in lower case: apt and curl read only those."""
     return "".join(f"{name.lower()}={value}\n" for name, value in variables.items()).encode()
+
+
+_IS_INSTALLED = f"""\
+format='${{db:Status-Status}} , ${{Package}}, ${{Package}}:${{Architecture}}, ${{Provides}},\\n'
+dpkg-query --show --showformat "$format" 2>/dev/null | grep -E '^(installed|triggers)' |
+    sed 's/ ([^)]*)//g' | grep -Fq -e ", $1," && exit
+[ -d /var/lib/rpm ] && {{ rpm --query -- "$1" || rpm --query --whatprovides -- "$1"; }} >/dev/null 2>&1 ||
+    exit {ABSENT_STATUS}
+"""
+"""NAME: a package manager also accepts a name that another package provides."""
+
+
+def is_installed(name: str) -> Query[bool]:
+    """Query whether dpkg or rpm has installed a package."""
+    argv = sh("package", _IS_INSTALLED, name)
+    return Query(argv, lambda out: True, if_absent=(False,), absent_statuses=(ABSENT_STATUS,))
 
 
 _LIST_FILES = """\

@@ -24,6 +24,9 @@ def properties(out: bytes) -> dict[str, str]:
 
 def unit(name: str, fields: Mapping[str, str], environ: bytes) -> Unit:
     """Return a unit from its properties and the environment of its main process."""
+    never_ran = fields.get("InactiveExitTimestampMonotonic") == "0"
+    ends = (fields.get("Type"), fields.get("RemainAfterExit")) == ("oneshot", "no")
+    is_skipped = fields.get("ConditionResult") == "no" and fields.get("ConditionTimestampMonotonic") != "0"
     return Unit(
         name=name,
         loaded=fields.get("LoadState") == "loaded",
@@ -34,7 +37,9 @@ def unit(name: str, fields: Mapping[str, str], environ: bytes) -> Unit:
         result=fields.get("Result", "success"),
         restarts=int(fields.get("NRestarts") or 0),
         stale=fields.get("NeedDaemonReload") == "yes",
-        never_ran=fields.get("InactiveExitTimestampMonotonic") == "0",
+        never_ran=never_ran,
+        is_static=fields.get("UnitFileState") in ("static", "generated", "indirect", "alias"),
+        has_finished=fields.get("ActiveState") == "inactive" and (is_skipped or (ends and not never_ran)),
     )
 
 

@@ -53,6 +53,7 @@ inside=
 done <$credentials
 first_line kept_containerd /etc/containerd/kept-by-kubeboot
 first_line pool_record /etc/kubernetes/kubeboot-pools.json
+first_line pool_changes /var/lib/kubeboot/changed-by-pools
 first_line cri_socket /var/lib/kubeboot/cri-socket
 fields kubelet_endpoint /var/lib/kubelet/config.yaml.d/10-kubeboot.conf containerRuntimeEndpoint:
 if [ -e /etc/systemd/system/kubelet.service.d/10-kubeboot-standalone.conf ]; then

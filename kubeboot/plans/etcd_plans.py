@@ -87,7 +87,12 @@ def plan(
     )
     command = "etcd-init" if invited is None else "etcd-join"
     title = f"etcd machine {node.name} ({node.address}), for Kubernetes {spec.kubernetes_version}"
-    return Plan(command, title, step_order.with_common_order(steps), {node.name: node.role})
+    return Plan(
+        command,
+        title,
+        step_order.with_common_order(steps, is_running=node.keeps_timeouts),
+        {node.name: node.role},
+    )
 
 
 def of_member(plan: Plan) -> Plan:

@@ -72,9 +72,8 @@ def plan(
     title = (
         f"{spec.cluster_name}: first control plane {node.name} ({node.address}), {spec.kubernetes_version}"
     )
-    return Plan(
-        "init", title, step_order.with_common_order(_after_components(spec, steps)), {node.name: node.role}
-    )
+    ordered = step_order.with_common_order(_after_components(spec, steps), is_running=node.keeps_timeouts)
+    return Plan("init", title, ordered, {node.name: node.role})
 
 
 def with_member(plan: Plan, node: NodeSettings, ready: StepRef = control_plane_pods.READY) -> Plan:

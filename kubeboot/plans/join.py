@@ -104,7 +104,12 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
         *user_data_protection.node_steps(spec, node),
     )
     title = f"{spec.cluster_name}: worker {node.name} ({node.address}), {spec.kubernetes_version}"
-    return Plan("join", title, step_order.with_common_order(steps), {node.name: node.role})
+    return Plan(
+        "join",
+        title,
+        step_order.with_common_order(steps, is_running=node.keeps_timeouts),
+        {node.name: node.role},
+    )
 
 
 # `kubeboot join --control-plane`
@@ -168,7 +173,12 @@ def plan_control_plane(
         *((coredns.spread_step("node/ready"),) if spec.dns.managed else ()),
     )
     title = f"{spec.cluster_name}: control plane {node.name} ({node.address}), {spec.kubernetes_version}"
-    return Plan("join", title, step_order.with_common_order(steps), {node.name: node.role})
+    return Plan(
+        "join",
+        title,
+        step_order.with_common_order(steps, is_running=node.keeps_timeouts),
+        {node.name: node.role},
+    )
 
 
 _BEFORE_ETCD = frozenset(
@@ -241,4 +251,9 @@ def plan_load_balancer(spec: ClusterSpec, node: NodeSettings, source: Source, cl
         ),
     )
     title = f"{spec.cluster_name}: load balancer {node.name} ({node.address}), {spec.kubernetes_version}"
-    return Plan("join", title, step_order.with_common_order(steps), {node.name: node.role})
+    return Plan(
+        "join",
+        title,
+        step_order.with_common_order(steps, is_running=node.keeps_timeouts),
+        {node.name: node.role},
+    )

@@ -39,6 +39,7 @@ def derive(
         address=chosen,
         role=role,
         pools=pools.resolve(spec, role),
+        undoes_pools=facts.has_pool_changes and (spec.placement.is_listed or bool(facts.pool_record)),
         ipv6_address=ipv6_address,
         other_addresses=(ipv6_address,) if ipv6_address else (),
         interface=next((nic.name for nic in facts.nics if chosen in _hosts(nic)), ""),

@@ -92,6 +92,12 @@ def with_stored_settings(requested: ClusterSpec) -> ClusterSpec:
     return _restricted(requested, requested.model_fields_set & {"artifacts"})
 
 
+def for_preflight(node: NodeSettings) -> NodeSettings:
+    """Return the machine without its pools' needs: a revival runs none of their steps, and must not wait."""
+    pools = dataclasses.replace(node.pools, sysctls={}, modules=(), packages=(), services=())
+    return dataclasses.replace(node, pools=pools)
+
+
 def without_staged_settings(requested: ClusterSpec) -> ClusterSpec:
     """Return the request without the settings that only the cluster's records can allow or refuse."""
     spec = _restricted(requested, requested.model_fields_set - {"kubernetes_version", "networking"})

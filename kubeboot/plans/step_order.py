@@ -7,7 +7,13 @@ from collections.abc import Iterable
 
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.credentials import admin_group
-from kubeboot.components.node import data_locations, pool_steps, removed_settings, user_data_protection
+from kubeboot.components.node import (
+    data_locations,
+    pool_steps,
+    pool_undo,
+    removed_settings,
+    user_data_protection,
+)
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 
 IMAGES = {
@@ -51,20 +57,24 @@ def ids(steps: Iterable[Step]) -> frozenset[StepRef]:
     return frozenset(step.id for step in steps)
 
 
-def with_common_order(steps: Iterable[Step]) -> tuple[Step, ...]:
+def with_common_order(steps: Iterable[Step], *, is_running: bool = False) -> tuple[Step, ...]:
     """Add the order that all plans have in common.
 
     First the directories that reset empties are journalled, and a change that would orphan containers or data
     is refused. A pod's step comes after its image, and after the cluster's spec is written to this machine.
+    If the machine `is_running`, a failed step of its pools does not keep its kubelet stopped.
     """
     all_steps = tuple(steps)
     all_steps += (*data_locations.steps(all_steps), *removed_settings.steps(all_steps))
     step_ids = {step.id for step in all_steps}
+    of_pools = frozenset(each for each in step_ids if each.startswith(pool_steps.ON_MACHINE))
     return tuple(
         dataclasses.replace(
             step,
-            requires=step.requires | _before(step, step_ids),
-            after=step.after | (_after(step) & step_ids),
+            requires=step.requires
+            | _before(step, step_ids)
+            | (set() if is_running or step.id not in AFTER_POOLS else of_pools),
+            after=step.after | (_after(step) & step_ids) | (of_pools if step.id in AFTER_POOLS else set()),
         )
         for step in all_steps
     )
@@ -72,6 +82,8 @@ def with_common_order(steps: Iterable[Step]) -> tuple[Step, ...]:
 
 def _after(step: Step) -> set[str]:
     first = {READ_FIRST[step.id]} if step.id in READ_FIRST else set()
+    if step.id.startswith(("kernel/sysctl-", "runtime/service")):
+        return {pool_undo.STEP}  # kubeboot may now need a sysctl that a pool had.
     if step.id == KUBELET:
         return first | BEFORE_PODS
     if step.id == "kubelet/enabled":
@@ -85,8 +97,6 @@ def _before(step: Step, step_ids: set[str]) -> frozenset[str]:
     requirements = {image, "images/pause"} if image else set()
     if step.id == KUBELET:
         requirements.add(user_data_protection.STEP_ID)
-    if step.id in AFTER_POOLS:
-        requirements.update(each for each in step_ids if each.startswith(pool_steps.ON_MACHINE))
     if step.id in AFTER_DESCRIPTION:
         requirements.add(cluster_description.STEP_ID)
     return frozenset({"trees/"} if needs_directories else ()) | frozenset(requirements & step_ids)

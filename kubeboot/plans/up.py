@@ -77,7 +77,8 @@ def plan_etcd_machine(
 
 
 def plan_preparation(spec: ClusterSpec, node: NodeSettings, source: Source) -> Plan:
-    """Plan the steps of a machine that need no cluster yet."""
+    """Plan the steps of a machine that need no cluster yet. Without it, the stored pools are unknown."""
+    node = dataclasses.replace(node, undoes_pools=False)
     steps = step_order.with_common_order(every_machine.steps(spec, node, source))
     title = f"{spec.cluster_name}: prepare {node.name}"
     needs_kubelet = {"firewall/addons"}

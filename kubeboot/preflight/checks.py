@@ -35,6 +35,7 @@ from kubeboot.preflight import (
     oidc,
     other_clusters,
     packages,
+    pool_needs,
     proxies,
     shutdown,
     static_pods,
@@ -52,6 +53,7 @@ CHECKS: tuple[Check, ...] = (
     *identity.CHECKS,
     *kernel.CHECKS,
     *sysctls.CHECKS,
+    *pool_needs.CHECKS,
     *swap.CHECKS,
     *shutdown.CHECKS,
     *storage.CHECKS,
@@ -76,7 +78,7 @@ CHECKS: tuple[Check, ...] = (
     *oidc.CHECKS,
     *load_balancer.CHECKS,
 )
-PACKAGE_CHECKS = (*packages.CHECKS, kernel.modules, kernel.network_policies)
+PACKAGE_CHECKS = (*packages.CHECKS, kernel.modules, kernel.network_policies, *pool_needs.CHECKS)
 """The checks whose findings `--install-packages` fixes."""
 CHECKS_WITHOUT_ADDRESS = (
     *machine.CHECKS,

@@ -162,11 +162,16 @@ def _enabled_controllers(context: PreflightContext) -> frozenset[str]:
 @on_member("same")
 def modules(context: PreflightContext) -> Iterable[Finding]:
     """Check for modules that are neither loaded nor installed for the running kernel, as after an update."""
+    return find_missing_modules(context, _modules(context))
+
+
+def find_missing_modules(context: PreflightContext, names: Iterable[str]) -> Iterable[Finding]:
+    """Yield a finding for each of these modules that the machine cannot load."""
     directory = f"/lib/modules/{context.facts.kernel}"
     installed = context.text(f"{directory}/modules.dep")
     if not installed and _is_container(context):
         return
-    loaded = read_each(context.host.has_module, _modules(context))
+    loaded = read_each(context.host.has_module, names)
     for name in loaded:
         if not loaded[name] and installed and not lists_module(installed, name):
             yield _missing_module(context, name, directory)
@@ -216,9 +221,10 @@ def modules_off(context: PreflightContext) -> Iterable[Finding]:
     """Check for disabled modules: `install NAME /bin/false` blocks modprobe, `blacklist` blocks systemd."""
     for name, path in _disabled_modules(context).items():
         loaded = context.host.has_module(name)
+        user = "the pod network" if name in _modules(context) else "a pool"
         yield Finding(
             f"ModuleDisabled-{name}",
-            f"{path} disables the module {name}, which the pod network needs"
+            f"{path} disables the module {name}, which {user} needs"
             f"{'; it is loaded now, but will not be after a reboot' if loaded else ''}",
             f"remove it from {_command_line(context)}, and reboot"
             if path == CMDLINE
@@ -236,12 +242,13 @@ def _disabled_modules(context: PreflightContext) -> dict[str, str]:
     }
     for names in _DISABLED_AT_BOOT.findall(context.text(CMDLINE)):
         disabled |= {name.replace("-", "_"): CMDLINE for name in names.split(",")}
-    return {name: disabled[name] for name in _modules(context) if name in disabled}
+    needed = (*_modules(context), *context.node.pools.modules)
+    return {name: disabled[name] for name in needed if name in disabled}
 
 
 @on_member("same")
 def modules_closed(context: PreflightContext) -> Iterable[Finding]:
-    modules = read_each(context.host.has_module, _modules(context))
+    modules = read_each(context.host.has_module, (*_modules(context), *context.node.pools.modules))
     missing = [name for name, loaded in modules.items() if not loaded]
     if context.host.sysctl("kernel.modules_disabled") == "1" and missing:
         yield Finding(

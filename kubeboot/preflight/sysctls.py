@@ -45,7 +45,7 @@ def overridden(context: PreflightContext) -> Iterable[Finding]:
     """Check for files that override kubeboot's. They are read in name order, and the last value applies."""
     required = {setting.key: setting for setting in kernel.settings(context.spec, context.facts.cpus)}
     required |= {alias: required[key] for alias, key in ALIASES.items()}
-    for key, (path, value) in _configured_values(context).items():
+    for key, (path, value) in configured_values(context).items():
         setting = required.get(key)
         if setting is None or not value.isdigit() or not _is_read_after_ours(path, setting.minimum):
             continue
@@ -71,7 +71,7 @@ def _sed_option(context: PreflightContext, path: str) -> str:
     return "--follow-symlinks " if stat is not None and stat.kind == "link" else ""
 
 
-def _configured_values(context: PreflightContext) -> dict[str, tuple[str, str]]:
+def configured_values(context: PreflightContext) -> dict[str, tuple[str, str]]:
     """Return the file and the value that apply at boot for each key, ignoring kubeboot's own files."""
     files = sorted(
         config_dirs.read_config_files(context, SYSCTL_DIRS), key=lambda pair: pair[0].rpartition("/")[2]

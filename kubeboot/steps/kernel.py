@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from kubeboot.config import sysctls
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import RestoreSysctl, Undo
 from kubeboot.engine.values import Values
@@ -54,7 +55,7 @@ class EnsureSysctl(Step):
     def _is_satisfied(self, current: str) -> bool:
         if self.at_least:
             return int(current) >= int(self.value)
-        return current.split() == self.value.split()
+        return sysctls.has_value(self.key, current, self.value)
 
     def _check_missing(self, view: View) -> Check:
         if self.module and not view.host.has_module(self.module):

@@ -15,6 +15,7 @@ from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import Facts
 from kubeboot.host.packages import PROBLEM
+from kubeboot.quoting import arg
 
 STEP = "packages/install"
 REASON = "KB_PACKAGES"
@@ -41,15 +42,17 @@ def lists_module(modules_dep: str, name: str) -> bool:
 
 @dataclasses.dataclass(frozen=True)
 class Requirement:
-    """A command, a kernel module, or SELinux's policy for containers."""
+    """A command, a kernel module, a package, or SELinux's policy for containers."""
 
     name: str
-    kind: Literal["command", "module", "policy"] = "command"
+    kind: Literal["command", "module", "package", "policy"] = "command"
 
     def is_met(self, host: HostView, facts: Facts) -> bool:
         """Return whether the machine has it, no matter from which package."""
         if self.kind == "command":
             return self.name in facts.commands
+        if self.kind == "package":
+            return host.has_package(self.name)
         if self.kind == "policy":
             return any(host.stats(CONTAINER_POLICY_FILES).values())
         listed = (host.read(f"/lib/modules/{facts.kernel}/modules.dep") or b"").decode(errors="replace")
@@ -59,7 +62,7 @@ class Requirement:
         """Return the package that has it; None if there is none, or its name is unknown."""
         if self.kind == "module":
             return distributions.modules_package(facts)
-        return distributions.package_of(facts, self.name)
+        return self.name if self.kind == "package" else distributions.package_of(facts, self.name)
 
     def is_installable(self, facts: Facts) -> bool:
         """Return whether kubeboot can install it on this machine."""
@@ -67,10 +70,12 @@ class Requirement:
 
     def hint(self, facts: Facts) -> str:
         """Return how to get it on this machine."""
-        is_module = self.kind == "module"
-        by_hand = (
-            distributions.modules_hint(facts) if is_module else distributions.install_hint(facts, self.name)
-        )
+        if self.kind == "module":
+            by_hand = distributions.modules_hint(facts)
+        elif self.kind == "package":
+            by_hand = distributions.install_command(facts, arg(self.name))
+        else:
+            by_hand = distributions.install_hint(facts, self.name)
         if not self.is_installable(facts):
             return by_hand
         return f"{by_hand}; or {USE_FLAG}"

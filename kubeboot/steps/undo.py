@@ -26,12 +26,14 @@ from kubeboot.engine.undo import (
     Unmount,
 )
 from kubeboot.engine.values import Values
+from kubeboot.host.api import CommandFailed
 from kubeboot.quoting import arg
 from kubeboot.steps import files, units
 
 _SYSTEMD_DIR = "/etc/systemd/"
 _KERNEL_FILES = frozenset({"maps.debug", "progs.debug"})
 """Some kernels put these into every new BPF file system."""
+_ONLY_AT_BOOT = "the kernel resets some values only when it starts: reboot, then run the same command again"
 _UNIT_FILE = re.compile(rf"{units.UNIT_DIRECTORY}/([\w-]+\.(?:service|timer|path))")
 
 
@@ -81,15 +83,16 @@ def is_undone(undo: Undo, view: View) -> bool:
             return set(files.list_content(view.host, path)) <= set(names)
         case RemoveDir(path):
             return view.host.stat(path) is None or bool(view.host.listdir(path))
-        case RestoreFile(path, sha256, mode):
+        case RestoreFile(path, sha256, mode, owner):
             stat = view.host.stat(path)
-            return stat is not None and stat.mode == mode and view.host.sha256(path) == sha256
+            has_permissions = stat is not None and not files.permission_changes(stat, mode, owner)
+            return has_permissions and view.host.sha256(path) == sha256
         case RestoreLink(path, target):
             stat = view.host.stat(path)
             return stat is not None and stat.target == target
-        case RestoreMode(path, mode):
-            stat = view.host.stat(path)
-            return stat is None or stat.mode == mode
+        case RestoreMode(path, mode, owner):
+            stat = view.host.stat(path)  # chmod would change the target of a link.
+            return stat is None or stat.kind == "link" or not files.permission_changes(stat, mode, owner)
         case RestoreUnit(unit, active, enabled):
             state = view.host.unit(unit)
             is_stopped = not state.pid and state.active != "deactivating"  # ExecStopPost has no main PID.
@@ -130,7 +133,11 @@ def undo_change(undo: Undo, target: Target) -> None:
             (target.host.start if undo.active else target.host.stop)(undo.unit)
             (target.host.enable if undo.enabled else target.host.disable)(undo.unit)
         case RestoreSysctl(key, value):
-            target.host.set_sysctl(key, value)
+            try:
+                target.host.set_sysctl(key, value)
+            except CommandFailed as error:
+                error.hint = error.hint or _ONLY_AT_BOOT
+                raise
         case Unmount(point):
             target.host.unmount(point)
         case RemoveImage(name):
@@ -162,7 +169,7 @@ def _restore_file(undo: RestoreFile, target: Target) -> None:
         raise errors.KubebootError(
             f"the saved content of {undo.path} in {SAVED_FILES_DIR} is {problem}",
             hint=f"restore {undo.path} from a backup, or keep the current file: sed -i /{arg(undo.sha256)}/d "
-            f"{PATH}; then run `kubeboot reset` again",
+            f"{PATH}; then run the same command again",
             reason="KB_JOURNAL",
         )
     target.host.write(undo.path, old, undo.mode, undo.owner)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import ClassVar, Protocol
 
+from kubeboot import errors
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import RestoreUnit, Undo
 from kubeboot.engine.values import Values
@@ -85,6 +87,50 @@ class EnsureRunning(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         target.host.start(self.unit)
+
+
+class EnsureService(Step):
+    """Another software's unit is enabled and has been started. It is never restarted, and has no undo."""
+
+    unit: str
+    cost: float = 0.5
+
+    def check(self, view: View, values: Values) -> Check:
+        unit = view.host.unit(self.unit)
+        if unit.active != "active" and not unit.has_finished:
+            return _not_active(self.unit)
+        return Ok() if unit.enabled or unit.is_static else Drift(f"enable {self.unit}", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        host = target.host
+        if not (unit := host.unit(self.unit)).loaded or unit.stale:
+            host.daemon_reload()  # An installation of packages does not tell systemd.
+            unit = host.unit(self.unit)
+        if not unit.loaded:
+            message, hint = no_service(self.unit)
+            raise errors.KubebootError(message, hint=hint, reason=Blocked.reason)
+        if not (unit.enabled or unit.is_static):
+            host.enable(self.unit)
+        if unit.active == "failed":
+            host.reset_failed(self.unit)  # It may have reached its limit of starts.
+        with _explaining(host, self.unit):
+            host.start(self.unit)
+
+
+def no_service(unit: str) -> tuple[str, str]:
+    """Return the message and the hint for a listed unit that cannot be loaded."""
+    hint = f"see `systemctl status {arg(unit)}`; correct the name, or list its package in `packages`"
+    return f"the unit {unit} does not exist, or is masked or invalid", hint
+
+
+@contextlib.contextmanager
+def _explaining(host: api.HostView, unit: str) -> Iterator[None]:
+    try:
+        yield
+    except api.CommandFailed as error:
+        error.output = host.journal_tail(unit) or error.output
+        error.hint = error.hint or _SEE_JOURNAL.format(arg(unit))
+        raise
 
 
 class EnsureDisabled(Step):
@@ -204,13 +250,9 @@ class EnsureUnit(Step):
             return
         if unit.restarts:
             target.host.reset_failed(self.unit)  # as in `restart`
-        try:
+        with _explaining(target.host, self.unit):
             # restart also a unit that has failed, or waits for its automatic restart
             (target.host.start if unit.active == "inactive" else target.host.restart)(self.unit)
-        except api.CommandFailed as error:
-            error.output = target.host.journal_tail(self.unit) or error.output
-            error.hint = error.hint or _SEE_JOURNAL.format(arg(self.unit))
-            raise
 
 
 def _not_active(unit: str) -> Drift:

@@ -40,7 +40,7 @@ from kubeboot.host.pod_packets import PodProbe, PodReplies
 from tests.fakes.dns import answer
 from tests.fakes.entries import MODULE_SYSCTLS, Change, Dir, Fault, File, below, digests_of
 from tests.fakes.systemd import full_name
-from tests.fakes.view import FakeView
+from tests.fakes.view import FakeView, sysctl_name
 
 
 class FakeHost(FakeView):
@@ -220,6 +220,7 @@ class FakeHost(FakeView):
             self.package_proxy = proxy
             for name in names:
                 self.repository[name](self)
+            self.packages = self.packages.union(names)
 
     def daemon_reload(self) -> None:
         with self._change("daemon_reload", ""):
@@ -266,6 +267,7 @@ class FakeHost(FakeView):
             self.sysctls = MODULE_SYSCTLS.get(name, {}) | self.sysctls
 
     def set_sysctl(self, key: str, value: str) -> None:
+        key = sysctl_name(key)
         with self._change("set_sysctl", key):
             if key not in self.sysctls:
                 raise CommandFailed(f"there is no sysctl {key}", host=self._name)

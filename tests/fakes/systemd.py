@@ -66,7 +66,8 @@ class FakeSystemd:
             unit, loaded=True, active="active", pid=self.next_pid, environment=environment, result="success"
         )
         has_ended = "Type=oneshot" in lines and "RemainAfterExit=yes" not in lines
-        self.units[unit.name] = _ended(started) if has_ended else started
+        finished = dataclasses.replace(_ended(started), has_finished=True)
+        self.units[unit.name] = finished if has_ended else started
         return started
 
     def stop(self, name: str) -> None:

@@ -47,6 +47,11 @@ from tests.fakes.entries import DIRS, SYSCTLS, Dir, File, below, ids
 from tests.fakes.systemd import FakeSystemd, full_name
 
 
+def sysctl_name(key: str) -> str:
+    """Return the spelling with dots of a key that may be a path, as sysctl.d(5) defines them."""
+    return key.translate(str.maketrans("./", "/.")) if "/" in key.partition(".")[0] else key
+
+
 class FakeView:
     """An in-memory HostView. Its state is public, so that a test can set it up and inspect it."""
 
@@ -92,6 +97,7 @@ class FakeView:
         self.size = 200 << 30
         self.free_inodes = 1_000_000
         self.tool_versions: dict[str, str] = {}
+        self.packages: frozenset[str] = frozenset()
         self.outdated: tuple[str, ...] = ()
         self.packaged: dict[str, tuple[str, bytes | None]] = {}
         """The package of each path, and the content that it ships; None for a directory."""
@@ -217,7 +223,7 @@ class FakeView:
 
     def sysctl(self, key: str) -> str | None:
         self._reach()
-        return self.sysctls.get(key)
+        return self.sysctls.get(sysctl_name(key))
 
     def has_module(self, name: str) -> bool:
         self._reach()
@@ -324,6 +330,10 @@ class FakeView:
     def package_updates(self, manager: PackageManager, proxy: Mapping[str, str]) -> PackageUpdates:
         self._reach()
         return PackageUpdates(self.outdated)
+
+    def has_package(self, name: str) -> bool:
+        self._reach()
+        return name in self.packages
 
     def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
         self._reach()

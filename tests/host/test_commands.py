@@ -24,7 +24,8 @@ TABLE: dict[str, tuple[Query[object] | Command, str]] = {
     "unit": (
         commands.unit("a.service"),
         "systemctl show --property=LoadState,ActiveState,UnitFileState,MainPID,Result,NRestarts,"
-        "NeedDaemonReload,InactiveExitTimestampMonotonic -- a.service",
+        "NeedDaemonReload,InactiveExitTimestampMonotonic,Type,RemainAfterExit,ConditionResult,"
+        "ConditionTimestampMonotonic -- a.service",
     ),
     "links": (commands.links(), "ip -details -json address show"),
     "route": (commands.route_source("::1"), "ip -oneline route get ::1"),

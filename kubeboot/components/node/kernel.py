@@ -10,6 +10,7 @@ from kubeboot.components.network import kube_proxy
 from kubeboot.config import derived, endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.sysctls import CONNTRACK, IPV6, LOOPBACK, LOOPBACK_FIELD, SETTINGS, Setting
 from kubeboot.engine.step import Check, Drift, Ok, Step, View
 from kubeboot.engine.values import Values
 from kubeboot.pki import addresses
@@ -21,81 +22,26 @@ MINIMUMS_FILE = "/etc/sysctl.d/10-kubeboot-minimums.conf"
 """Read early, so that a larger value from the administrator has precedence after a reboot."""
 
 MODULES = ("overlay", "br_netfilter", "nf_conntrack")
-
-
-@dataclasses.dataclass(frozen=True)
-class Setting:
-    """A sysctl. `minimum`: a larger value is kept. `optional`: a machine that cannot set it still works."""
-
-    key: str
-    value: int
-    reason: str
-    module: str = ""
-    minimum: bool = False
-    optional: bool = False
-    component: str = ""
-    """The sysctl is set only if kubeboot runs this component, as a replacement may need another value."""
-
-
-_KUBELET = "the kubelet sets it when it starts; set here, reset can restore it"
-_PROXY = "kube-proxy's default, which an unprivileged kube-proxy cannot set"
-_INOTIFY = "one for every container's log and every mounted ConfigMap"
-_BRIDGE = "br_netfilter"
-
-SETTINGS = (
-    Setting("net.ipv4.ip_forward", 1, "pods are routed"),
-    Setting("net.bridge.bridge-nf-call-iptables", 1, "services between pods of one bridge", _BRIDGE),
-    Setting("net.bridge.bridge-nf-call-ip6tables", 1, "the same for IPv6", _BRIDGE, optional=True),
-    # Strict filtering (RHEL's default) drops packets whose reply would leave through another interface. The
-    # kernel uses the larger of `all` and the interface's own value, and Cilium needs 0 on its interfaces.
-    Setting("net.ipv4.conf.all.rp_filter", 2, "machines with several interfaces", component="flannel"),
-    Setting("vm.overcommit_memory", 1, _KUBELET),
-    Setting("vm.panic_on_oom", 0, _KUBELET),
-    Setting("kernel.panic", 10, _KUBELET),
-    Setting("kernel.panic_on_oops", 1, _KUBELET),
-    Setting("kernel.keys.root_maxkeys", 1_000_000, _KUBELET),
-    Setting("kernel.keys.root_maxbytes", 25_000_000, _KUBELET),
-    Setting(
-        "net.netfilter.nf_conntrack_tcp_timeout_established",
-        86_400,
-        _PROXY,
-        "nf_conntrack",
-        optional=True,
-        component="kube-proxy",
-    ),
-    Setting(
-        "net.netfilter.nf_conntrack_tcp_timeout_close_wait",
-        3_600,
-        _PROXY,
-        "nf_conntrack",
-        optional=True,
-        component="kube-proxy",
-    ),
-    Setting("fs.inotify.max_user_instances", 8_192, _INOTIFY, minimum=True),
-    Setting("fs.inotify.max_user_watches", 1_048_576, _INOTIFY, minimum=True),
-)
-IPV6 = Setting("net.ipv6.conf.all.forwarding", 1, "pods are routed")
-LOOPBACK = Setting("net.ipv4.conf.all.route_localnet", 1, "NodePorts on 127.0.0.1, for kube-proxy")
-_LOOPBACK_FIELD = "iptables.localhostNodePorts"
 _ADVERTISED = "a machine that forwards IPv6 loses its default route otherwise"
+
+
+def conntrack(cpus: int) -> Setting:
+    """Return the minimum for the table of connections. 32768 for each CPU is kube-proxy's."""
+    return dataclasses.replace(CONNTRACK, value=max(CONNTRACK.value, 32_768 * cpus))
 
 
 def settings(spec: ClusterSpec, cpus: int) -> tuple[Setting, ...]:
     """Return the sysctls for a machine with this number of CPUs."""
-    # 32768 for each CPU is kube-proxy's, 262144 the kernel's own for 4 GB and more
-    conntrack = Setting(
-        "net.netfilter.nf_conntrack_max",
-        max(262_144, 32_768 * cpus),
-        _PROXY,
-        "nf_conntrack",
-        minimum=True,
-        optional=True,
-    )
     ranges = spec.networking.pod_subnet + spec.networking.service_subnet
-    on_loopback = kube_proxy.mode(spec) == "iptables" and derived.value_at(spec.kube_proxy, _LOOPBACK_FIELD)
+    on_loopback = kube_proxy.mode(spec) == "iptables" and derived.value_at(spec.kube_proxy, LOOPBACK_FIELD)
     unused = endpoint.unused_components(spec)
     common = (setting for setting in SETTINGS if setting.component not in unused)
-    return (*common, conntrack, *((IPV6,) if ":" in ranges else ()), *((LOOPBACK,) if on_loopback else ()))
+    return (
+        *common,
+        conntrack(cpus),
+        *((IPV6,) if ":" in ranges else ()),
+        *((LOOPBACK,) if on_loopback else ()),
+    )
 
 
 def router_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[Setting, ...]:

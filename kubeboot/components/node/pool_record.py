@@ -51,7 +51,8 @@ def _record_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     copied = {"control_plane": spec.pools, "etcd": own}.get(node.role, {})
     paths = tuple(file.path for file in node.pools.files)
     placement = pools.as_recorded(dataclasses.replace(spec.placement, kept=paths), node.role)
-    if copied or paths or placement.claimed or stored_pools.entry(placement):
+    has_undo = node.pools.sysctls or node.pools.modules  # Only a record shows that the pools are known.
+    if copied or paths or has_undo or placement.claimed or stored_pools.entry(placement):
         step: Step = files.EnsureFile(
             id=STEP_ID,
             title="Record the machine's pools",

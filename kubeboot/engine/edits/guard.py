@@ -186,6 +186,11 @@ class _GuardedHost:
             self._guard.keep_file(path, Version(fingerprints.of_file(self._guard.host, path), mode))
         self._host.chmod(path, mode, owner)
 
+    def symlink(self, path: str, target: str) -> None:
+        self._guard.keep_file(path)
+        self._host.symlink(path, target)
+        self._guard.journal.record_removed(path)
+
     def remove(self, path: str) -> None:
         if self._guard.pause(path, self._saved):
             self._host.remove(path)

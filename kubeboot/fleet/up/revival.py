@@ -42,6 +42,7 @@ from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, build, sealed
 from kubeboot.plans import revival as plans
+from kubeboot.plans.revival import for_preflight
 from kubeboot.steps.units import EnsureUnit
 
 _ETCD_CA = f"{PKI_DIR}/etcd/ca.crt"
@@ -241,6 +242,7 @@ class _Fleet:
         if lead in self.tasks:
             has_etcd_machines = bool(run.options.inventory.with_role("etcd"))
             task = dataclasses.replace(self.tasks[lead], etcd_is_later=has_etcd_machines)
+            task = dataclasses.replace(task, node=task.node and for_preflight(task.node))
             machine_preflight.run_preflight(run, {lead: task}, None)
         if run.results.is_good(lead):
             run.results.fail(self.locks.lock_all(task.machine for task in self.tasks.values()))

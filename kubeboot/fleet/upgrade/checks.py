@@ -38,11 +38,11 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import describe_object
 from kubeboot.kube.objects import configmaps, edited_fields
 from kubeboot.pki import build
-from kubeboot.preflight import component_flags, kubelet_settings
+from kubeboot.preflight import component_flags, kubelet_settings, pool_needs
 from kubeboot.preflight import upgrade as checks
 from kubeboot.preflight.checks import with_level
 from kubeboot.preflight.component_flags import Change, Place
-from kubeboot.preflight.model import Finding
+from kubeboot.preflight.model import Finding, PreflightContext
 from kubeboot.preflight.upgrade_context import Correction, UpgradeContext
 from kubeboot.quoting import arg
 from kubeboot.steps.artifacts import EnsureBinary, EnsureImage
@@ -211,7 +211,7 @@ class _MachineChecks:
 
         checks = (
             self._disk_space, self._certificates, self._flags, self._edited_manifests, self._edited_kubelet,
-            self._data_locations, self._containerd,
+            self._data_locations, self._containerd, self._pools,
         )  # fmt: skip
         reads = [functools.cache(functools.partial(complete, check)) for check in checks]
         results = batch_reads.fetch_and_read(view, lambda: batch_reads.read_together(reads))
@@ -235,6 +235,12 @@ class _MachineChecks:
             yield Finding("DiskSpace", message, "free some space, or use a larger disk")
         elif self.place and self.place.task is self.task and (lack := self.place.find_lack(view, needed)):
             yield lack
+
+    def _pools(self, view: HostView) -> Iterator[Finding]:
+        """An upgrade installs no package, and must not find out with a drained Node that one is missing."""
+        if self.task.node is not None:
+            context = PreflightContext(self.spec, self.task.node, self.task.machine.facts, view)
+            yield from (finding for check in pool_needs.CHECKS for finding in check(context))
 
     def _certificates(self, view: HostView) -> Iterator[Finding]:
         for certificate in status.read_certificates(view, build.utc_now()):

@@ -172,8 +172,9 @@ REMOVE_CGROUP = """
 
 SET_SYSCTL = """\
 [ -e "$1" ] || { echo "there is no sysctl $3" >&2; exit 1; }
-printf '%s' "$2" >"$1"
+printf '%s\\n' "$2" >"$1"
 """
+"""Without the line break, an empty value would not be written at all."""
 
 KILL = """\
 kill "-$2" "$1" 2>/dev/null || [ ! -e "/proc/$1" ] || { echo "process $1 cannot be signalled" >&2; exit 1; }

@@ -17,6 +17,7 @@ from kubeboot.components.kubelet import certificate, kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.components.network import docker_forwarding, handover
 from kubeboot.components.network.flannel_backends import Backend
+from kubeboot.components.node import pool_undo
 from kubeboot.config import containerd
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.fleet.ipv6 import node_ranges
@@ -93,7 +94,7 @@ class Machine(FakeHost):
         modules = "".join(
             f"kernel/net/netfilter/xt_{each}.ko:\n" for each in ("comment", "conntrack", "mark", "statistic")
         )
-        modules += "kernel/drivers/net/wireguard/wireguard.ko:\n"
+        modules += "kernel/drivers/net/wireguard/wireguard.ko:\nkernel/drivers/scsi/iscsi_tcp.ko:\n"
         self.files[seeds.MODULES] = File(self.content(seeds.MODULES) + modules.encode())
         self.centre = centre
         self.uplink = Uplink()
@@ -462,6 +463,7 @@ class Machine(FakeHost):
             pool_record=self.content("/etc/kubernetes/kubeboot-pools.json")
             .decode(errors="replace")
             .partition("\n")[0],
+            has_pool_changes=pool_undo.MARKER in self.files,
             kept_containerd=self.content(containerd.KEPT).decode().partition("\n")[0],
         )
 
