@@ -12,8 +12,9 @@ import yaml
 
 from kubeboot.paths import POOL_RECORD
 from tests.fakes.datacentre import earlier
-from tests.fakes.datacentre.centre import DataCentre
-from tests.fakes.datacentre.clusters import OLD, Cluster, Report, created
+from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
+from tests.fakes.datacentre.clusters import DEDICATED, OLD, Cluster, Report, created
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -24,8 +25,8 @@ POOLS: dict[str, Any] = {
         "kubelet": {"maxPods": 61},
         "labels": {"node-role.kubernetes.io/storage": "", "disk": "ssd"},
         "files": [{"path": "/etc/storage-key", "fromEnv": "KEY"}],
-        "healthCheck": "true canary-of-a-check",
     },
+    "checked": {"healthCheck": "canary-of-a-check"},
     "small": {"kubelet": {"maxPods": 21}},
 }
 PLACED = {"w-1": {"pools": ["storage"], "kubelet": {"podPidsLimit": 777}}}
@@ -34,9 +35,8 @@ PLACED = {"w-1": {"pools": ["storage"], "kubelet": {"podPidsLimit": 777}}}
 def config(cluster: Cluster, placed: dict[str, Any], **settings: object) -> str:
     """Write a Cluster file, with further fields for some hosts."""
     hosts = [
-        {"name": name, "address": cluster[name].address, **placed.get(name, {})}
-        | ({"role": "control-plane"} if name.startswith("cp") else {})
-        for name in cluster.names
+        {"name": name, "role": role, "address": cluster[name].address, **placed.get(name, {})}
+        for name, role in roles(cluster.machines).items()
     ]
     return cluster.centre.config({}, hosts=hosts, **settings)
 
@@ -52,6 +52,11 @@ def from_cluster(cluster: Cluster, line: str) -> Report:
 def join(cluster: Cluster, machine: str, flags: str = "") -> Report:
     line = cluster.centre.run("token create --print-join-command", on="cp-1").out.partition("kubeboot ")[2]
     return cluster.run_on(machine, f"{line.strip()} --node-name {machine} {flags}")
+
+
+def changed_steps(report: Report, name: str) -> list[str]:
+    report.require_success()
+    return [e["step"] for e in report.of_kind("StepEvent") if (e["host"], e["state"]) == (name, "changed")]
 
 
 def stored_pools(cluster: Cluster) -> Any:
@@ -88,7 +93,10 @@ def test_nothing_that_is_stored_has_a_content_a_source_or_a_command(cluster: Clu
 def test_no_run_without_the_pools_changes_anything(cluster: Cluster) -> None:
     assert not from_cluster(cluster, "up").changed
     plan = run(cluster, "plan")
-    assert plan.code == 0 and plan.last["lacking"] == ["pools.all", "pools.small", "pools.storage"]
+    assert plan.code == 0 and set(plan.last["lacking"]) == {
+        "kubernetesVersion",
+        *(f"pools.{n}" for n in POOLS),
+    }
     assert "w-1" not in join(cluster, "w-1").changed
     cluster.run_on("cp-1", "init").require_success()
     assert run(cluster, "plan", pools=POOLS).code == 0
@@ -107,10 +115,10 @@ def test_a_given_pool_replaces_the_stored_one_and_null_or_a_complete_file_remove
     cluster: Cluster,
 ) -> None:
     run(cluster, "up", pools={"small": {"labels": {"a": "b"}}, "all": None}).require_success()
-    assert stored_pools(cluster).keys() == {"small", "storage"}
+    assert stored_pools(cluster).keys() == {"checked", "small", "storage"}
     assert stored_pools(cluster)["small"] == {"labels": {"a": "b"}}
     run(cluster, "up", complete=True).require_refusal("KB_POOL", "no pool `storage`")
-    run(cluster, "up --health-check true", {}, complete=True).require_success()
+    run(cluster, "up", {}, complete=True).require_success()
     assert not stored_pools(cluster) and not any(POOL_RECORD in cluster[name].files for name in cluster.names)
 
 
@@ -136,7 +144,7 @@ def test_a_claim_gets_no_file_and_never_becomes_an_entry(cluster: Cluster, is_in
     join(cluster, "w-2", "--pool control-plane").require_refusal("KB_USAGE", "that role")
     joined = join(cluster, "w-2", "--pool storage")
     assert any("/etc/everywhere, /etc/storage-key" in each for each in joined.warnings), joined.warnings
-    assert "w-2" not in join(cluster, "w-2").changed
+    assert not changed_steps(join(cluster, "w-2"), "w-2")
     forged = json.loads(cluster["w-2"].content(POOL_RECORD)) | {"isListed": True}
     forged["entry"] = {"pools": ["storage", "control-plane"]}
     cluster["w-2"].write(POOL_RECORD, json.dumps(forged).encode(), 0o600)
@@ -170,10 +178,45 @@ def test_init_puts_its_machine_into_a_pool_for_good() -> None:
     cluster = Cluster(DataCentre(), "cp-1")
     file = cluster.centre.config({}, kubernetesVersion=OLD, pools=POOLS)
     cluster.run_on("cp-1", f"init --config {file} --pool storage", env=SECRET).require_success()
-    assert "cp-1" not in from_cluster(cluster, "up").changed
-    from_cluster(cluster, "upgrade apply 1.37 --yes --health-check true").require_success()
+    assert not changed_steps(from_cluster(cluster, "up"), "cp-1")
+    from_cluster(cluster, "upgrade apply 1.37 --yes").require_success()
     assert max_pods(cluster, "cp-1") == {"61"}
     assert cluster["cp-1"].content("/etc/storage-key") == SECRET["KEY"].encode()
+
+
+@pytest.mark.parametrize("is_local", [False, long(True)])
+def test_a_restore_brings_back_the_pools(is_local: bool) -> None:
+    cluster, placed = created("cp-1"), {"cp-1": {"pools": ["small"]}}
+    run(cluster, "up", placed, pools={"small": POOLS["small"]}).require_success()
+    run(cluster, f"backup create a.backup {PASSPHRASE}", placed).require_success()
+    cluster["cp-1"].power_off()
+    cluster.centre.install("cp-1")
+    line = f"restore a.backup --yes {PASSPHRASE}"
+    result = cluster.run_on("cp-1", f"{line} --node-name cp-1") if is_local else run(cluster, line, placed)
+    result.require_success()
+    assert max_pods(cluster, "cp-1") == {"21"} and stored_pools(cluster) == {"small": POOLS["small"]}
+
+
+def test_etcd_machines_and_load_balancers_keep_their_pools() -> None:
+    cluster = created(DEDICATED)
+    placed = {name: {"pools": ["a"]} for name in cluster.names}
+    run(cluster, "up", placed, pools={"a": POOLS["all"]}).require_success()
+    assert not from_cluster(cluster, "up").changed
+    assert not changed_steps(cluster.run_on("e-1", "etcd init"), "e-1")
+    assert not changed_steps(join(cluster, "lb-1", "--role lb"), "lb-1")
+    assert all("/etc/everywhere" in cluster[name].files for name in cluster.names)
+
+
+def test_user_data_has_a_file_for_each_pool_and_no_secret_source() -> None:
+    centre = DataCentre()
+    line = f"cloud-init --virtual-ip 192.0.2.100 --config {centre.config({}, pools=POOLS)}"
+    assert "`kubeboot up` writes them" in " ".join(centre.run(line, env=SECRET).require_success().err.split())
+    texts = {path.name: path.read_text() for path in Path(centre.directory, "user-data").iterdir()}
+    assert "--pool storage" in " ".join(
+        texts["worker-storage.yaml"].replace("\\\n", "").replace("\\", "").split()
+    )
+    assert "--pool" not in texts["worker.yaml"]
+    assert not any(SECRET["KEY"] in text or "fromEnv" in text for text in texts.values())
 
 
 def test_a_cluster_of_the_last_release_gets_nothing_from_pools() -> None:

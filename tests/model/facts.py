@@ -231,6 +231,21 @@ SETTINGS = (
     STATIC_CPUS,
     _setting("kubelet.maxPods", 50, _on_nodes(lambda kubelet: kubelet.config.get("maxPods") == 50)),
     _setting(
+        "pools.all",
+        {"kubelet": {"podPidsLimit": 321}, "sysctls": {"vm.max_map_count": 262144}},
+        _on_nodes(lambda kubelet: kubelet.config.get("podPidsLimit") == 321),
+        off=(None, {"maxUnavailable": "100%"}),
+    ),
+    _setting(
+        "pools.control-plane",
+        {"kubelet": {"eventBurst": 77}, "labels": {"node-role.kubernetes.io/server": ""}},
+        lambda machine: [
+            each.config.get("eventBurst") == 77
+            for each in machine.running(Kubelet)
+            if machine.running(ApiServer) or "eventBurst" in each.config
+        ],
+    ),
+    _setting(
         "apiServer.certSANs",
         ["api.example.org"],
         _in(ApiServer, lambda server: "api.example.org" in trust.names(server.file("tls-cert-file"))),

@@ -16,6 +16,7 @@ from tests.fleet.discovery.printed_advice import PAYLOADS
 KUBELET = "/var/lib/kubelet"
 FLAGS, DROP_IN = f"{KUBELET}/kubeadm-flags.env", f"{KUBELET}/config.yaml.d/10-kubeboot.conf"
 JOURNAL = "/var/lib/kubeboot/journal.jsonl"
+POOLS = "/etc/kubernetes/kubeboot-pools.json"
 GROUPS: Mapping[str, tuple[str, ...]] = {
     "flags": (FLAGS,),
     "configuration": (
@@ -32,7 +33,7 @@ GROUPS: Mapping[str, tuple[str, ...]] = {
         *(f"/var/lib/kubeboot/{name}" for name in ("cluster-id", "verified")),
         *(f"{KUBELET}/{name}" for name in ("cpu_manager_state", "memory_manager_state", "config.json")),
     ),
-    "settings": ("/etc/kubernetes/kubeboot-config.yaml", "/etc/kubeboot/cluster.yaml"),
+    "settings": ("/etc/kubernetes/kubeboot-config.yaml", "/etc/kubeboot/cluster.yaml", POOLS),
     "a server's files": ("/etc/kubernetes/admin.conf", "/var/lib/kubeboot/etcd-repair/note.json"),
     "network": (
         "/run/flannel/subnet.env",
@@ -115,6 +116,25 @@ def damage(paths: Iterable[str], kind: str, scene: Scene) -> None:
         scene.write(path, DAMAGES[kind](scene.machine.content(path)))
 
 
+CLAIMS: Mapping[str, Mapping[str, object]] = {
+    "every pool": {"pools": ["storage", "all", "control-plane", "etcd"]},
+    "pools with shell syntax": {"pools": PAYLOADS},
+    "settings with shell syntax": {"packages": PAYLOADS, "services": PAYLOADS, "modules": PAYLOADS},
+    "odd kubelet settings": {"kubelet": dict.fromkeys(_KUBELET_FIELDS, 7)},
+    "a secret": {"files": [{"path": "/etc/mine", "fromEnv": "KEY"}]},
+}
+
+
+def claim_pools(entry: Mapping[str, object], scene: Scene) -> None:
+    """Record that the user has listed the worker so, and that it has been given the pools' files."""
+    files = ["/etc/mine", "/etc/all", "/etc/storage", "/etc/control-plane"]
+    record = {"isListed": True, "entry": entry, "claimed": [], "files": files, "pools": {}}
+    scene.write(POOLS, json.dumps(record).encode())
+
+
 ACTS: Mapping[str, Callable[[Scene], None]] = {
-    f"{group}: {kind}": _partial(damage, paths, kind) for group, paths in GROUPS.items() for kind in DAMAGES
+    **{
+        f"{name}: {kind}": _partial(damage, paths, kind) for name, paths in GROUPS.items() for kind in DAMAGES
+    },
+    **{f"claims {name}": _partial(claim_pools, entry) for name, entry in CLAIMS.items()},
 }

@@ -153,6 +153,21 @@ def test_an_invented_load_balancer_does_not_block_a_rotation(
     assert "lb-9" in run_safely(scene, "certs rotate-ca ca --dry-run", source).require_success().text
 
 
+@pytest.mark.parametrize("claim", ["every pool", *map(long, [*forged_files.CLAIMS][1:])])
+def test_a_worker_gets_no_file_or_role_label_by_claiming_pools(break_into: Break, claim: str) -> None:
+    scene, label = break_into("stacked", "w-2", f"claims {claim}"), "node-role.kubernetes.io/storage"
+    pools = {
+        name: {"files": [{"path": f"/etc/{name}", "fromEnv": "KEY"}], "labels": {label: ""}}
+        for name in ("all", "storage", "control-plane")
+    }
+    line = f"up --yes --from cp-1 --config {scene.centre.config({}, pools=pools)}"
+    result = scene.centre.run(line, env={"KEY": "a-secret-canary"})
+    printed_advice.parse(result.text)
+    assert scene.centre["w-1"].content("/etc/all") == b"a-secret-canary", result.text[-2000:]
+    assert not any(b"a-secret-canary" in each.data for each in scene.machine.files.values())
+    assert label not in scene.store.get("nodes", "w-2")["metadata"]["labels"]
+
+
 def test_a_join_token_does_not_undo_a_removal(break_into: Break) -> None:
     scene = break_into("stacked", "w-2", "")
     scene.centre.run("node remove w-1 --force", on="cp-1").require_success()
