@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import types
 import typing
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 import pydantic
@@ -49,7 +49,7 @@ def validate(
         try:
             spec = ClusterSpec.model_validate(rest, by_alias=True, by_name=False)
         except pydantic.ValidationError as error:
-            details = [each for each in error.errors(include_url=False) if each["type"] != _SKIPPED_DEFAULT]
+            details = [*_distinct(error.errors(include_url=False))]
             new = [
                 detail for detail in details if not broken and detail["input"] is not yaml_document.UNREADABLE
             ]
@@ -67,6 +67,17 @@ def validate(
         ]
         return None if broken and not partial else spec, [*problems, *with_origins(violations, origins)]
     return None, problems
+
+
+def _distinct(details: list[ErrorDetails]) -> Iterator[ErrorDetails]:
+    """A field for text or a number has an error for each, with the type after its path. One is enough."""
+    places = {each["loc"] for each in details}
+    for each in details:
+        field = each["loc"][:-1]
+        if {(*field, "str"), (*field, "int")} <= places and each["type"] != "extra_forbidden":
+            yield from [each | {"loc": field}] if each["loc"][-1] == "str" else []
+        elif each["type"] != _SKIPPED_DEFAULT:
+            yield each
 
 
 def _without(data: dict[str, Any], paths: Iterable[FieldPath]) -> dict[str, Any]:

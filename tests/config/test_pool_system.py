@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot.config import sysctls
+from kubeboot.config import sysctls, validate
 from kubeboot.config.rules import pool_system
 from kubeboot.config.spec import ClusterSpec, HostEntry, Pool
 from kubeboot.host import proc
@@ -53,6 +53,12 @@ def test_bad_input_is_refused_in_pools_and_hosts(field: str, value: Any) -> None
     fields: Any = {field: value if field == "sysctls" else tuple(value)}
     spec = ClusterSpec(pools={"a": Pool(**fields)}, hosts=(HostEntry(name="w-1", **fields),))
     assert {each.path[:3] for each in pool_system.check(spec)} == {("pools", "a", field), ("hosts", 0, field)}
+
+
+@pytest.mark.parametrize("value", [True, 1.5, None, (1, 2)])
+def test_a_value_of_another_type_is_one_problem_of_its_key(value: object) -> None:
+    _, problems = validate.validate({"pools": {"a": {"sysctls": {"vm.a": value}}}}, {})
+    assert [each.path for each in problems] == [("pools", "a", "sysctls", "vm.a")]
 
 
 def test_usual_input_is_accepted() -> None:
