@@ -89,6 +89,7 @@ class Purpose:
     `joins_cluster`: the cluster exists, and its settings apply instead of the defaults.
     `cluster_may_exist`: the cluster may exist; conflicts with defaults are errors only if it does not.
     `include_files`: include the contents of files that the configuration refers to.
+    `reads_secrets`: read the files and variables with the content of the machines' files.
     `omits_unsupported_version`: such a Kubernetes version is left out with a warning.
     `local_artifacts`: the paths of bundles and lock files are on this machine.
     `keeps_problems`: the problems are returned with the readable rest of the settings, instead of raised.
@@ -98,12 +99,13 @@ class Purpose:
     joins_cluster: bool = False
     cluster_may_exist: bool = False
     include_files: bool = True
+    reads_secrets: bool = False
     omits_unsupported_version: bool = False
     local_artifacts: bool = True
     keeps_problems: bool = False
 
 
-INSPECT = Purpose()
+INSPECT = Purpose(reads_secrets=True)
 """For commands that only read: doctor, preflight."""
 VALIDATE = Purpose(cluster_may_exist=True, keeps_problems=True)
 """For `config validate`, which adds further problems."""
@@ -111,14 +113,16 @@ PRINT = Purpose(include_files=False)
 """For printing the configuration as it was written."""
 MIGRATE = Purpose(include_files=False, omits_unsupported_version=True)
 """For `config migrate`, whose input is often older than the supported versions."""
-CREATE = Purpose(ignored_kinds=frozenset({"JoinConfiguration"}), cluster_may_exist=True)
+CREATE = Purpose(ignored_kinds=frozenset({"JoinConfiguration"}), cluster_may_exist=True, reads_secrets=True)
 """For `init` and `up`."""
 USER_DATA = Purpose(ignored_kinds=frozenset({"JoinConfiguration"}), local_artifacts=False)
 """For `cloud-init`."""
-JOIN = Purpose(ignored_kinds=frozenset({"InitConfiguration"}), joins_cluster=True)
+JOIN = Purpose(ignored_kinds=frozenset({"InitConfiguration"}), joins_cluster=True, reads_secrets=True)
 """For `join`."""
 ETCD_MACHINE = Purpose(
-    ignored_kinds=frozenset({"InitConfiguration", "JoinConfiguration"}), joins_cluster=True
+    ignored_kinds=frozenset({"InitConfiguration", "JoinConfiguration"}),
+    joins_cluster=True,
+    reads_secrets=True,
 )
 """For dedicated etcd machines, to which the cluster's address ranges do not apply."""
 

@@ -12,6 +12,7 @@ from kubeboot import user_files
 from kubeboot.config import (
     derived,
     file_kinds,
+    file_sources,
     included_files,
     layers,
     placeholders,
@@ -120,6 +121,11 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     notes = list[str]()
     if purpose.include_files and not problems:
         spec, unreadable, notes = included_files.read(spec)
+        if purpose.reads_secrets:
+            own = (base.layer, *((inventory,) if sources.inventory_path else ()))
+            files = {*named.sources, *(each.source for layer in own for each in layer.origins.values())}
+            spec, more = file_sources.read(spec, merged.origins, files)
+            unreadable += more
         invalid = (
             []
             if unreadable

@@ -20,6 +20,7 @@ from pydantic import (
     field_validator,
 )
 from pydantic.alias_generators import to_camel
+from pydantic_core import PydanticCustomError
 
 from kubeboot.config.network_traits import TRAITS, Traits
 from kubeboot.paths import PKI_DIR
@@ -283,6 +284,43 @@ class MachineFile(Model):
     mode: str | None = None
     owner: str = "root:root"
     restart: str | None = None
+    _secret: bytes | None = PrivateAttr(default=None)
+    """What `config.file_sources` has read. No document can set it, and none gets it."""
+
+    @field_validator("mode", mode="before")
+    @classmethod
+    def _refuse_decimal(cls, value: object) -> object:
+        """644 may mean 0644, and so may 420, which is its decimal value."""
+        if type(value) is int:
+            raise PydanticCustomError("mode", 'is a decimal number; write the mode in octal, like "0644"')
+        return value
+
+    @field_validator("owner", mode="before")
+    @classmethod
+    def _accept_number(cls, value: object) -> object:
+        return str(value) if type(value) is int else value
+
+    @property
+    def source(self) -> str | None:
+        """The workstation's file or variable, if the content is secret."""
+        return self.from_file or self.from_env
+
+    @property
+    def data(self) -> bytes | None:
+        """The content, or None if this run does not know it."""
+        if self.source:
+            return self._secret
+        return self.content.encode() if self.content is not None and self.has_source else None
+
+    @property
+    def permissions(self) -> int | None:
+        """The mode, or None if the file has no source."""
+        return int(self.mode or ("600" if self.source else "644"), 8) if self.has_source else None
+
+    def with_secret(self, data: bytes | None) -> MachineFile:
+        copy = self.model_copy()
+        copy._secret = data
+        return copy
 
     @property
     def has_source(self) -> bool:

@@ -31,10 +31,11 @@ _ARTIFACTS = _fields(
 )
 _HOOKS = _fields("hooks.* hooks.*.playbook")
 _HOOK_INPUTS = _fields("hooks.*.inputs.*")
+_SOURCES = _fields("files.*.fromFile", ("pools.*.", "hosts.*."))
 _KEYS = _fields("keyFile", _SSH)
 _SSH_FILES = _fields("options.IdentityFile options.CertificateFile options.RevokedHostKeys", _SSH)
 _SSH_LISTS = _fields("options.UserKnownHostsFile options.GlobalKnownHostsFile", _SSH)
-ALL = (*_INCLUDED, *_ARTIFACTS, *_HOOKS, *_HOOK_INPUTS, *_KEYS, *_SSH_FILES, *_SSH_LISTS)
+ALL = (*_INCLUDED, *_ARTIFACTS, *_HOOKS, *_HOOK_INPUTS, *_SOURCES, *_KEYS, *_SSH_FILES, *_SSH_LISTS)
 
 
 def _is_in(path: FieldPath, fields: Fields) -> bool:

@@ -251,6 +251,8 @@ class _Reader:
         ):
             with contextlib.suppress(ValueError):
                 return kubernetes_yaml.to_json(kubernetes_yaml.resolve(node.value))
+        if kind == "int" and path[-3::2] == ("files", "mode") and node.value.startswith("0"):
+            return str(node.value)
         if kind == "int" and _AMBIGUOUS_NUMBER.fullmatch(node.value):
             return Misread("a base-60 number" if ":" in node.value else "an octal number")
         if kind in _SCALARS:

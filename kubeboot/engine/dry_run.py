@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from kubeboot import errors, unknown
 from kubeboot.engine import journal
 from kubeboot.engine.edits import detect
-from kubeboot.engine.events import Emit, RunFinished, RunStarted, State, StepFinished
+from kubeboot.engine.events import Emit, Notice, RunFinished, RunStarted, State, StepFinished
 from kubeboot.engine.execute import report_undecided
 from kubeboot.engine.plan import Plan, StepKey, predecessors, require_known_hosts, step_key, topological_order
 from kubeboot.engine.step import (
@@ -18,8 +18,10 @@ from kubeboot.engine.step import (
     Check,
     Drift,
     Later,
+    NotCompared,
     Ok,
     Step,
+    Undecided,
     View,
     disrupts,
     effective_impact,
@@ -137,12 +139,27 @@ class _Checks:
     def report_decisions(self, emit: Emit) -> None:
         """Emit what the checks have left to the user."""
         for key in self._order:
-            report_undecided(self._steps[key], self._checked[key], emit)
+            result = self._checked[key]
+            report_undecided(self._steps[key], result, emit)
+            if isinstance(result, NotCompared):
+                emit(Notice("warning", result.warning, key[0]))
+
+    def _is_provided(self, host: str, path: str) -> bool:
+        pending = (key for key, result in self._checked.items() if isinstance(result, Drift | Undecided))
+        return any(key[0] == host and self._steps[key].may_write(path) for key in pending)
 
     def _with_trigger(self, key: StepKey) -> StepFinished:
         """Return a step's result. A step that is Ok still acts if one of its triggers makes a change."""
-        event, step = self._results[key], self._steps[key]
+        event, step, result = self._results[key], self._steps[key], self._checked[key]
+        if isinstance(result, Blocked) and result.file and self._is_provided(key[0], result.file):
+            return _event(step, Later(f"{result.file} is written"), time.monotonic(), self._began)
         triggers = sorted(ref for ref in step.triggered_by if (key[0], ref) in self._triggers)
+        if event.state == "ok" and not triggers:
+            known = (self._steps.get((key[0], ref)) for ref in sorted(step.triggered_by))
+            if secrets := ", ".join(each.id for each in known if each and each.follows_secret):
+                return dataclasses.replace(
+                    event, summary=f"may restart, because of {secrets}", change="change"
+                )
         if event.state != "ok" or not triggers:
             return event
         view, restart = self._views[key[0]], Drift(f"{TRIGGERED} {', '.join(triggers)}", "change")
@@ -202,5 +219,7 @@ def _summary(result: Check) -> str:
             return f"after {needs}"
         case Blocked(message):
             return message
+        case NotCompared(warning):
+            return warning
         case Ok():
             return ""

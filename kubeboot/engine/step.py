@@ -73,6 +73,10 @@ class Ok:
     """What the step must leave for a later run. The run prints it as a warning."""
 
 
+class NotCompared(Ok):
+    """The desired state is unknown, so the current one stays. A dry run prints the warning too."""
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Undecided(Ok):
     """A protection is missing, and adding it could stop a workload or lock someone out.
@@ -130,6 +134,8 @@ class Blocked:
     message: str
     hint: str | None = None
     reason: str = "KB_BLOCKED"
+    file: str = dataclasses.field(default="", kw_only=True, repr=False)
+    """The user's file that is missing or unusable. A dry run goes on if an earlier step may write it."""
 
 
 Check = Ok | Drift | Later | Blocked
@@ -294,6 +300,15 @@ class Step:
     def exact_file(self) -> str | None:
         """Return the file that is known to have no manual edit if the check is Ok."""
         return None
+
+    def may_write(self, path: str) -> bool:
+        """Return whether the step may provide this file of the user."""
+        return False
+
+    @property
+    def follows_secret(self) -> bool:
+        """Whether a secret that no plan records can change the step, and so trigger others."""
+        return False
 
     def check(self, view: View, values: Values) -> Check:
         """Compare the machine with the desired state."""

@@ -14,7 +14,7 @@ from kubeboot.components.network import (
     providers,
     restricted_ports,
 )
-from kubeboot.components.node import kernel, pool_record, pool_steps, user_data_protection
+from kubeboot.components.node import declared_files, kernel, pool_record, pool_steps, user_data_protection
 from kubeboot.components.runtime import containerd, crictl, lost_data
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -37,6 +37,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
         *kernel.steps(spec, node),
         *kernel.service_route_steps(spec, node),
         *pool_steps.steps(node),
+        *declared_files.steps(node),
         *pool_record.steps(spec, node),
         *network.machine_steps(node),
         *firewall.steps(spec, node),

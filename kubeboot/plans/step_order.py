@@ -9,6 +9,7 @@ from kubeboot.components.cluster import cluster_description
 from kubeboot.components.credentials import admin_group
 from kubeboot.components.node import (
     data_locations,
+    declared_files,
     pool_steps,
     pool_undo,
     removed_settings,
@@ -64,7 +65,7 @@ def with_common_order(steps: Iterable[Step], *, is_running: bool = False) -> tup
     is refused. A pod's step comes after its image, and after the cluster's spec is written to this machine.
     If the machine `is_running`, a failed step of its pools does not keep its kubelet stopped.
     """
-    all_steps = tuple(steps)
+    all_steps = tuple(declared_files.in_order(tuple(steps), is_running=is_running))
     all_steps += (*data_locations.steps(all_steps), *removed_settings.steps(all_steps))
     step_ids = {step.id for step in all_steps}
     of_pools = frozenset(each for each in step_ids if each.startswith(pool_steps.ON_MACHINE))

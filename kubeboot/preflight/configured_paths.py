@@ -8,7 +8,7 @@ from kubeboot.components.node import machine_paths
 from kubeboot.components.node.machine_paths import MachinePath
 from kubeboot.components.runtime import containerd
 from kubeboot.host.api import HostView
-from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
+from kubeboot.preflight.model import Check, Finding, MissingPath, PreflightContext, on_member, read_each
 from kubeboot.steps import files
 
 _KINDS = {"file": "a file", "dir": "a directory", "other": "a socket or device"}
@@ -21,9 +21,9 @@ def configured_paths(context: PreflightContext) -> Iterable[Finding]:
     paths = machine_paths.list_paths(context.spec, context.node)
     kinds = read_each(lambda path: _read_kind(context.host, path), (each.path for each in paths))
     for path in (path for path, kind in kinds.items() if kind is None):
-        if any(new.startswith(f"{path}/") for new in context.new_files):
+        if any(new.startswith(f"{path}/") for new in context.coming_files):
             kinds[path] = "dir"
-        elif path in context.new_files:
+        elif path in context.coming_files:
             kinds[path] = "file"
     findings: dict[str, Finding] = {}
     for each in paths:
@@ -44,12 +44,8 @@ def _check(context: PreflightContext, needed: MachinePath, kind: str | None) -> 
         is_credentials = needed.path == context.spec.registry_credentials_file
         if is_credentials and context.host.stat(containerd.KUBELET_CREDENTIALS):
             return None
-        # containerd creates a volume that has no type, and a playbook may still copy the file.
-        hooks = context.spec.hooks
-        may_appear = needed.kind == "any" or (
-            not context.facts.joined and (hooks.before_host or hooks.before_init)
-        )
-        return Finding(name, f"{subject} does not exist", hint, "warning" if may_appear else "error")
+        is_created = needed.kind == "any"  # containerd creates a volume that has no type
+        return MissingPath(name, f"{subject} does not exist", hint, "warning" if is_created else "error")
     is_usable = (
         needed.kind in (kind, "any") or needed.setting == _FILE_OR_DIRECTORY or needed.path == "/dev/null"
     )

@@ -18,7 +18,7 @@ from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult, StoredData
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import inspect
-from kubeboot.preflight.model import Check, Finding, Level, PreflightContext, on_member
+from kubeboot.preflight.model import Check, Finding, Level, MissingPath, PreflightContext, on_member
 from kubeboot.preflight.mounts import path_to_name
 from kubeboot.quoting import arg
 from kubeboot.steps import restarts
@@ -59,8 +59,9 @@ def credentials(context: PreflightContext) -> Iterable[Finding]:
     if external is None:
         return
     missing = [path for path in external_etcd.certificate_files(external).values() if not context.file(path)]
-    for path in missing:
-        yield Finding(
+    unknown_content = {each.path for each in context.node.pools.files if each.data is None}
+    for path in (path for path in missing if path not in unknown_content):
+        yield MissingPath(
             f"ExternalEtcdFile-{path_to_name(path)}", f"{path} does not exist or is empty", _FIX_CREDENTIALS
         )
     if not missing:
@@ -175,7 +176,7 @@ def _identity(context: PreflightContext) -> ClientCredentials | None:
     ca, certificate, key = (
         context.file(path) or b"" for path in external_etcd.certificate_files(external).values()
     )
-    return ClientCredentials(ca, certificate, key)
+    return ClientCredentials(ca, certificate, key) if ca and certificate and key else None
 
 
 def _probe_members(context: PreflightContext, identity: ClientCredentials) -> Sequence[ProbeResult]:

@@ -64,6 +64,11 @@ class MachineInUse(Finding):
 
 
 @dataclasses.dataclass(frozen=True)
+class MissingPath(Finding):
+    """A path that the user provides does not exist. If a hook may create it, it is checked after the hook."""
+
+
+@dataclasses.dataclass(frozen=True)
 class Missing(Finding):
     """The machine lacks something that a package of its distribution may provide."""
 
@@ -132,9 +137,15 @@ class PreflightContext:
         """The pod network's backend, or None if it has none or this machine is not a Node."""
         return providers.of(self.spec).backend() if self.node.is_node else None
 
+    @property
+    def coming_files(self) -> frozenset[str]:
+        """The files that count as present, because the run writes them or a pool declares them."""
+        return frozenset({*self.new_files, *(each.path for each in self.node.pools.files)})
+
     def file(self, path: str) -> bytes | None:
         """Return the content that the run will write to a file, or else the file's current content."""
-        return self.new_files.get(path) or self.host.read(path)
+        declared = next((each.data for each in self.node.pools.files if each.path == path), None)
+        return declared or self.new_files.get(path) or self.host.read(path)
 
     def text(self, path: str) -> str:
         """Return the content of a file, or an empty string if it does not exist."""

@@ -13,7 +13,7 @@ from kubeboot.config import containerd, derived, syntax
 from kubeboot.host.commands import EVICTION_THRESHOLDS, is_low_on_bytes, is_low_on_inodes
 from kubeboot.host.model import FileSystemSpace, Mount, find_mount
 from kubeboot.paths import KUBELET_DIR
-from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
+from kubeboot.preflight.model import Check, Finding, MissingPath, PreflightContext, on_member, read_each
 from kubeboot.preflight.mounts import path_to_name
 from kubeboot.quoting import arg
 
@@ -268,8 +268,8 @@ def etcd_snapshots(context: PreflightContext) -> Iterable[Finding]:
     if not context.runs_etcd or not settings.enabled or settings.s3 is None:
         return
     path = settings.s3.credentials_file
-    if context.host.stat(path) is None:
-        yield Finding(
+    if path not in context.coming_files and context.host.stat(path) is None:
+        yield MissingPath(
             "SnapshotCredentials",
             f"{path}, the S3 credentials file for uploading etcd snapshots, does not exist",
             "create the file with the lines `aws_access_key_id = …` and `aws_secret_access_key = …`",

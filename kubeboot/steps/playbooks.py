@@ -9,6 +9,7 @@ from collections.abc import Callable
 from kubeboot.engine import journal
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Object
 from kubeboot.steps.objects import EnsureObject
@@ -28,6 +29,15 @@ class MachineHook(Step):
     """The name of the hook, such as `before_host`."""
     digest: str = dataclasses.field(repr=False)
     run_playbook: Play = dataclasses.field(repr=False, compare=False)
+    verify: Callable[[HostView], None] | None = dataclasses.field(default=None, repr=False, compare=False)
+    """Raises if the playbook has not provided the configured paths. It then runs again the next time."""
+
+    @property
+    def is_first(self) -> bool:
+        return self.hook in ("before_host", "before_init")
+
+    def may_write(self, path: str) -> bool:
+        return self.is_first
 
     def check(self, view: View, values: Values) -> Check:
         mark = view.host.read(self._mark)
@@ -37,6 +47,8 @@ class MachineHook(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         self.run_playbook()
+        if self.verify:
+            self.verify(target.host)
         target.host.mkdir(MARKS, 0o700)
         target.host.write(self._mark, self.digest.encode(), 0o600)
 

@@ -21,6 +21,7 @@ from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView
 from kubeboot.migrations import steps as migrations
 from kubeboot.paths import SUPER_ADMIN_CONF
 from kubeboot.preflight.model import Finding, Level
+from kubeboot.steps.pool_files import KeptFile
 
 _IGNORED_STEPS = (
     data.SEALED,
@@ -48,6 +49,7 @@ def by_plan(
     try:
         plan, access = make_plan()
         dry_run(plan, name, host, api, events.append, cluster=access)
+        yield from _edited_files(plan, host)
     except errors.KubebootError as error:
         hint = error.hint or f"to see which step fails: {rerun}"
         level: Level = "error" if host.facts().uid == 0 else "warning"
@@ -67,6 +69,16 @@ def by_plan(
         yield Finding(
             "Drift", f"the cluster's objects cannot be read: {unread.summary}", unread.hint or rerun
         )
+
+
+def _edited_files(plan: Plan, host: HostView) -> Iterator[Finding]:
+    """Compare the declared files whose content is unknown with what kubeboot last wrote."""
+    steps = [step for step in plan.steps if isinstance(step, KeptFile)]
+    written = journal.read_written(host) if steps else {}
+    for step in (step for step in steps if written.get(step.path)):
+        if edit := detect.in_file(host, step.path, written[step.path]):
+            hint = "run `kubeboot up` with the Cluster file and this file's source"
+            yield Finding(f"Drift-{step.id}", edit.description, hint)
 
 
 def _is_reported_elsewhere(step: StepFinished) -> bool:

@@ -24,6 +24,7 @@ from kubeboot.kube.clients import http
 from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.plans import init
 from kubeboot.plans.revival import with_stored_settings
+from kubeboot.preflight.declared_files import NO_SOURCE
 
 
 @dataclasses.dataclass(frozen=True)
@@ -42,7 +43,8 @@ def revive(
     former = existing_settings.former_addresses(host, facts)
     unchanged = dataclasses.replace(options, spec=with_stored_settings(options.spec))
     stored = init_settings.resolve(unchanged, host, facts, None, emit)
-    installation = init_settings.run_preflight(options, wanted, host, facts, emit)
+    lenient = dataclasses.replace(options, ignore_preflight=options.ignore_preflight | {NO_SOURCE})
+    installation = init_settings.run_preflight(lenient, wanted, host, facts, emit)
     source = artifact_source.select(wanted.spec, facts.arch, emit, dry=options.dry_run)
     (own,) = verdict.evidence.read
     keys = verdict.keys.copies.get(own.name, {})

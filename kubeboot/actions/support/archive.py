@@ -59,7 +59,8 @@ def collect_parts(
     for source in SOURCES:
         try:
             for name, text in source(context):
-                parts[name] = cleaner.clean(text)
+                is_secret = name.removeprefix("files") in cleaner.files
+                parts[name] = "(left out: its content is secret)\n" if is_secret else cleaner.clean(text)
         except (errors.KubebootError, OSError, ValueError) as error:
             source_name = source.__name__.strip("_").replace("_", " ")
             problems.append(cleaner.clean(f"{source_name}: {error}"))

@@ -22,14 +22,16 @@ from kubeboot.actions.support.secret_values import hide_values
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.runtime import containerd
-from kubeboot.config import derived, harmless_settings, loader
+from kubeboot.config import derived, file_sources, harmless_settings, loader
 from kubeboot.config.secret_settings import HIDDEN, SECRET_NAME
+from kubeboot.engine.edits import guard
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import configmaps
 from kubeboot.log import Redactor
 from kubeboot.paths import KUBELET_DIR, KUBELET_PKI_DIR, KUBERNETES_DIR, PKI_DIR
+from kubeboot.steps import pool_files
 
 _ENVIRONMENT = frozenset({"env", "extraEnvs", "environment"})
 _PEM = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----(.*?)-----END", re.DOTALL)
@@ -38,6 +40,7 @@ _ADDRESS = re.compile(r"\d+(\.\d+){3}")
 _PATH = re.compile(r"(/[\w.@+-]{1,255}){1,15}/?")
 _FLAG = re.compile(r"""--([\w-]+)=([^\s"']+)""")
 _LONG = 20
+_DIGEST = re.compile(r"\b[0-9a-f]{64}\b|(?<=[.\"])[0-9a-f]{8}\b")
 
 KEY_DIRECTORIES = (PKI_DIR, f"{PKI_DIR}/etcd", KUBELET_PKI_DIR)
 KUBECONFIGS = tuple(
@@ -104,14 +107,34 @@ class Cleaner:
     def __init__(self, host: HostView, api: ApiView | None = None) -> None:
         self._redactor = Redactor()
         settings = (each for each in _secret_settings(host, api) if not _ADDRESS.fullmatch(each))
-        for secret in {*_secrets(host), *settings}:
+        self.files = _secret_files(host)
+        """The secret files of the machine's pools."""
+        for secret in {*_secrets(host), *settings, *_of_files(host, self.files)}:
             is_path = _PATH.fullmatch(secret) and host.stat(secret)
             if not is_path:
                 self._redactor.add_secret(secret)
 
     def clean(self, text: str) -> str:
         """Return the text without secrets."""
+        for path in self.files:  # A weak password could be guessed from the digest of its file.
+            lines = text.split("\n") if path in text else [text]
+            text = "\n".join(_DIGEST.sub(HIDDEN, line) if path in line else line for line in lines)
         return hide_values(self._redactor.redact(text))
+
+
+def _secret_files(host: HostView) -> tuple[str, ...]:
+    found = unknown.attempt(lambda: pool_files.read_record(host) if host.facts().pool_record else {})
+    return (
+        () if isinstance(found, unknown.Unknown) else tuple(each for each in found if found[each].is_secret)
+    )
+
+
+def _of_files(host: HostView, paths: tuple[str, ...]) -> Iterator[str]:
+    """Yield what a log may quote of these files, or of the saved copies of their manual edits."""
+    copies = [f"{guard.COPIES_DIR}/{name}" for name in host.listdir(guard.COPIES_DIR)] if paths else []
+    stems = {guard.copy_path(path, b"").rpartition(".")[0] for path in paths}
+    for path in (*paths, *(each for each in copies if each.rpartition(".")[0] in stems)):
+        yield from file_sources.quotable(_read(host, path).encode())
 
 
 def _secrets(host: HostView) -> Iterator[str]:

@@ -103,6 +103,7 @@ class EnsureClientCertificate(EnsureClientFile):
 def steps(spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes]) -> tuple[Step, ...]:
     """Return one step for each file in `given`. Files that the user has installed are left alone."""
     paths = certificate_files(spec.etcd.external) if spec.etcd.external else {}
+    declared = {each.path for each in node.pools.files if each.data is not None}
     return tuple(
         (EnsureClientCertificate if name == client_certificate.FILE else EnsureClientFile)(
             id=f"pki/{name.replace('.', '-')}",
@@ -114,7 +115,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes]) -> 
             secret=True,
         )
         for name, path in paths.items()
-        if name in given
+        if name in given and path not in declared
     )
 
 

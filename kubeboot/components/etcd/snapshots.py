@@ -165,7 +165,7 @@ def _plain_copies(snapshots: Snapshots, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def _credentials(store: ObjectStore | None, node: NodeSettings) -> tuple[Step, ...]:
-    if store is None:
+    if store is None or any(each.path == store.credentials_file for each in node.pools.files):
         return ()
     step = EnsurePrivateFile(
         id="snapshots/credentials",
@@ -246,7 +246,9 @@ class EnsurePrivateFile(Step):
         stat = view.host.stat(self.path)
         if stat is None or stat.kind == "dir":
             hint = "create it with the lines `aws_access_key_id = …` and `aws_secret_access_key = …`"
-            return Blocked(f"the S3 credentials file {self.path} does not exist on this machine", hint)
+            return Blocked(
+                f"the S3 credentials file {self.path} does not exist on this machine", hint, file=self.path
+            )
         if stat.kind == "link":
             return Ok()
         mode_drift = files.describe_mode_drift(stat, stat.mode & _MODE, "root:root")

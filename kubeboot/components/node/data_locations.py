@@ -6,8 +6,8 @@ import dataclasses
 import fnmatch
 import posixpath
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, cast
 
 from kubeboot import malformed, render
 from kubeboot.components.control_plane import static_pod
@@ -20,7 +20,7 @@ from kubeboot.engine.step import Blocked, Check, Ok, Step, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.paths import KUBELET_DIR
-from kubeboot.steps import restarts
+from kubeboot.steps import pool_files, restarts
 from kubeboot.steps.files import EnsureFile
 
 REASON = "KB_DATA_LOCATION"
@@ -146,20 +146,54 @@ _LOCATIONS: Mapping[str, _Location] = {
 }
 
 
+_FLAG_FILES = {
+    f"{containerd_steps.UNIT_FILE}.d/*.conf": containerd_steps.UNIT_FILE,
+    **dict.fromkeys(
+        (f"{kubelet_service.UNIT_FILE}.d/*.conf", *kubelet_service.ENVIRONMENT_FILES), kubelet_service.FLAGS
+    ),
+}
+"""The files in which a pool could set such flags, each with the file whose location settings apply."""
+
+
+@dataclasses.dataclass(frozen=True)
+class _Planned:
+    """A machine's files after the run. A file that is removed counts as empty."""
+
+    host: HostView
+    files: Mapping[str, bytes]
+
+    def read(self, path: str) -> bytes | None:
+        return self.files[path] if path in self.files else self.host.read(path)
+
+    def listdir(self, path: str) -> tuple[str, ...]:
+        new = (posixpath.basename(each) for each in self.files if posixpath.dirname(each) == path)
+        return tuple({*self.host.listdir(path), *new})
+
+
 class KeepDataLocations(Step):
     """Changes nothing, and blocks all steps of the machine if one of the `writers` would orphan something."""
 
     writers: Mapping[str, Writer] = dataclasses.field(repr=False, compare=False)
+    pool_steps: tuple[Step, ...] = dataclasses.field(default=(), repr=False, compare=False)
 
     def check(self, view: View, values: Values) -> Check:
         return next(self.conflicts(view.host), Ok())
 
     def conflicts(self, host: HostView) -> Iterator[Blocked]:
         """Yield the settings that are in use and that the plan would change."""
+        declared = pool_files.planned_content(host, self.pool_steps)
+        planned = cast(HostView, _Planned(host, declared))
         for path, stat in host.stats(tuple(self.writers)).items():
             current = host.read(path) if stat and stat.kind in ("file", "link") else None
             if current and (wanted := _replacement(self.writers[path], host, current)):
-                yield from _compare(host, path, current, wanted)
+                yield from _compare(host, path, current, wanted, planned)
+        if drop_ins := [path for path in declared if path.startswith(f"{containerd.DROP_IN_DIR}/")]:
+            current, writer = host.read(containerd.CONFIG) or b"", self.writers.get(containerd.CONFIG)
+            wanted = writer.data if isinstance(writer, EnsureFile) else current
+            yield from _compare(host, containerd.CONFIG, current, wanted, planned, drop_ins)
+        for pattern, like in _FLAG_FILES.items():
+            for path in fnmatch.filter(declared, pattern):
+                yield from _compare(host, like, host.read(path) or b"", declared[path], planned, [path])
 
 
 def _replacement(writer: Writer, host: HostView, current: bytes) -> bytes | None:
@@ -172,17 +206,23 @@ def _replacement(writer: Writer, host: HostView, current: bytes) -> bytes | None
     return writer.pod.render("").encode() if static_pod.read_container(current) else None
 
 
-def _compare(host: HostView, path: str, current: bytes, wanted: bytes) -> Iterator[Blocked]:
+def _compare(
+    host: HostView, path: str, current: bytes, wanted: bytes, planned: HostView, declared: Sequence[str] = ()
+) -> Iterator[Blocked]:
+    """`declared` are the files of pools that cause the change. Their content may be secret."""
     location = _LOCATIONS[path]
     try:
-        before, after = location.read(host, current), location.read(host, wanted)
+        before, after = location.read(host, current), location.read(planned, wanted)
     except (ValueError, LookupError, TypeError, AttributeError):
         return  # the component cannot run with a damaged file, and its step repairs it
     for name, value in before.items():
         if value == after[name]:
             continue
         loss = location.consequence if location.is_in_use(host, value) else _hidden_data(host, name, value)
-        if loss:
+        if loss and declared:
+            hint = f"keep the current value of {name} in the pool's files, or reset the machine first"
+            yield Blocked(f"the change of {', '.join(declared)} would change {name}: {loss}", hint, REASON)
+        elif loss:
             change = f"change it to {after[name]}" if after[name] else "remove this setting"
             yield Blocked(
                 f"{path} sets {name} to {value}, and kubeboot would {change}: {loss}",
@@ -193,6 +233,8 @@ def _compare(host: HostView, path: str, current: bytes, wanted: bytes) -> Iterat
 
 def steps(plan: Iterable[Step]) -> tuple[Step, ...]:
     """Return the guard for a machine's steps. All other steps require its group, `trees/`."""
+    plan = tuple(plan)
+    own = tuple(step for step in plan if isinstance(step, pool_files.PoolFile | pool_files.RecordFiles))
     by_path = {
         step.path if isinstance(step, EnsureFile) else step.pod.path: step
         for step in plan
@@ -201,7 +243,11 @@ def steps(plan: Iterable[Step]) -> tuple[Step, ...]:
     writers = {path: step for path, step in by_path.items() if path in _LOCATIONS}
     return tuple(
         KeepDataLocations(
-            id="trees/in-use", title="Check where containers and data are stored", on=host, writers=writers
+            id="trees/in-use",
+            title="Check where containers and data are stored",
+            on=host,
+            writers=writers,
+            pool_steps=own,
         )
         for host in {step.on for step in writers.values()}
     )

@@ -252,9 +252,13 @@ class EnsureCredentials(file_steps.FileStep):
         credentials, stat = view.host.read(self.source), view.host.stat(self.path)
         if credentials is None and stat is None:
             hint = "copy it to this machine, or change registryCredentialsFile"
-            return Blocked(f"the registry credentials file {self.source} does not exist", hint)
+            return Blocked(
+                f"the registry credentials file {self.source} does not exist", hint, file=self.source
+            )
         if credentials is not None and (problem := registry.kubelet_problem(credentials)):
-            return Blocked(f"registry credentials {self.source} {problem}", registry.PODMAN_LOGIN)
+            return Blocked(
+                f"registry credentials {self.source} {problem}", registry.PODMAN_LOGIN, file=self.source
+            )
         if stat is None:
             return Drift(f"copy {self.source} to {self.path}", "create")
         if credentials is not None and view.host.read(self.path) != _as_utf_8(credentials):

@@ -206,8 +206,10 @@ class RestoreTasks(TaskFactory):
     def preflight_context(self, task: Task, node: NodeSettings, cluster: Cluster | None) -> PreflightContext:
         with_keys = dataclasses.replace(task, shared_files={**self.backup.shared_files, **task.shared_files})
         context = super().preflight_context(with_keys if task.is_control_plane else task, node, cluster)
-        restored = {path: file.data for path, file in self._files(node).items()}
-        return dataclasses.replace(context, new_files={**restored, **context.new_files})
+        return dataclasses.replace(context, new_files={**self._restored(node), **context.new_files})
+
+    def _restored(self, node: NodeSettings) -> Mapping[str, bytes]:
+        return {path: file.data for path, file in self._files(node).items()}
 
     def run_preflight(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
         """Run preflight on new machines only, because no finding should keep a survivor from reconnecting."""

@@ -13,6 +13,7 @@ from kubeboot.fleet.runs.new_machines import check_new_machines, with_joining_no
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.preflight import checks
+from kubeboot.preflight.declared_files import NO_SOURCE
 from kubeboot.preflight.joining import find_mixed_networks
 from kubeboot.preflight.model import Finding
 
@@ -87,6 +88,8 @@ def _find_problems(run: FleetRun, task: Task, cluster: Cluster | None) -> tuple[
     earlier = () if task.is_member else run.arrivals.add(task)
     with task.machine.keep_connected():
         findings = run.factory.run_preflight(task, cluster and with_joining_nodes(cluster, earlier))
+    # Only `up` needs the sources of files, and `fleet.up.missing_files` checks them for all machines at once.
+    findings = tuple(each for each in findings if each.name != NO_SOURCE)
     if "preflight" not in run.factory.skip:
         findings += check_new_machines(task, earlier, run.factory.ignored)
         findings += _find_missing_proxy(run, task, cluster)

@@ -20,7 +20,7 @@ from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster
-from kubeboot.fleet.runs import kubespray_settings, own_nodes, worker_claims
+from kubeboot.fleet.runs import hook_paths, kubespray_settings, own_nodes, worker_claims
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.hooks import Hooks
@@ -237,7 +237,13 @@ class TaskFactory:
             )
         bundle = self.sources.bundle_to_send(machine.facts.arch)
         plan = plan if bundle is None else artifacts.with_bundle_first(plan, node.name, bundle)
-        return self.hooks.add_to(plan, machine, node.name, before, after).without(self.skip)
+        plan = self.hooks.add_to(plan, machine, node.name, before, after).without(self.skip)
+        context = PreflightContext(spec, node, machine.facts, machine.view(), new_files=self._restored(node))
+        return plan if "preflight" in self.skip else hook_paths.with_check(plan, context, self.ignored)
+
+    def _restored(self, node: NodeSettings) -> Mapping[str, bytes]:
+        """Return the user's files that the machine gets from a backup."""
+        return NO_FILES
 
     def with_etcd_members(
         self,
@@ -259,6 +265,7 @@ class TaskFactory:
         if cluster is not None and task.node.is_node:
             kube_cluster.require_free_name(cluster.api, task.node.name, machine.facts.machine_id)
         findings = preflight.run_checks(self.preflight_context(task, task.node, cluster), self.ignored)
+        findings = hook_paths.postponed(findings, task.plan, machine.view())
         if task.is_member and (machine.facts.joined or machine.role in ("etcd", "load_balancer")):
             findings = tuple(map(self._tolerate_peer, findings))
         if len(self.hooks.inventory.with_role("control_plane")) % 2:  # the check counts only existing Nodes

@@ -113,7 +113,7 @@ class ReviewedPlan(Model):
                 "this run would store other settings than the plan says", _compare(names, planned, after)
             )
         named = frozenset(self.disruptions)
-        more = [each for each in result.disruptions if each not in named]
+        more = [each for each in result.disruptions if each.is_certain and each not in named]
         if more := [each for each in more if not (has_upgraded and each.action == "restart")]:
             places = ("cluster" if each.machine == CLUSTER else each.machine for each in more)
             lines = (

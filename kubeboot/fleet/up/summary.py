@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Iterator
 from typing import Literal
 
+from kubeboot.components.node import pool_undo
 from kubeboot.engine.events import StepFinished
 from kubeboot.engine.step import CLUSTER, Impact
 from kubeboot.fleet.options import FleetResult
@@ -26,6 +27,8 @@ class Disruption:
     subject: str = ""
     """The step, the API object or the version."""
     description: str = dataclasses.field(default="", compare=False)
+    is_certain: bool = dataclasses.field(default=True, compare=False)
+    """False for a restart that happens only if a secret file's content differs by the time of the run."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -54,6 +57,10 @@ def of_steps(steps: Iterable[StepFinished], *, is_member: bool) -> Iterator[Disr
     """Yield the disruptions of a machine's steps. One whose state is unknown may disrupt a member."""
     for step in steps:
         text = step.summary if step.state == "drift" else step.title
+        if pool_undo.FILE in step.summary:  # The summary of a triggered step names only its triggers.
+            text = f"{step.title}: {step.summary}"
+        if step.state == "ok" and step.change and is_member and step.impact != Impact.NONE:
+            yield Disruption("restart", step.host, step.step, text, is_certain=False)
         yield from (Disruption("delete", CLUSTER, name, f"delete {name}") for name in step.deletes)
         is_change = step.change in ("change", "remove") if step.state == "drift" else step.state != "ok"
         if not (is_change and is_member) or step.deletes or step.impact == Impact.NONE:
