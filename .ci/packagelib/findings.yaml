@@ -363,11 +363,13 @@
   text: >-
     `upgrade` and `os` check what their drains and restarts would interrupt. Removals and `doctor` also look for
     [pods that could not start again](applications.md#what-the-plan-reports).
-  sources: [preflight/evictions.py, preflight/admission.py, preflight/outages.py, preflight/replacements.py, fleet/runs/outages.py]
+  sources: [preflight/evictions.py, preflight/admission.py, preflight/outages.py, preflight/replacements.py, fleet/runs/outages.py,
+    actions/workloads/pool_checks.py]
   tables:
     "":
       BlockedBudget: A PodDisruptionBudget would block a drain. It is a warning if an operator manages the budget or its pods.
       SeveralBudgets: A pod matches several PodDisruptionBudgets, so Kubernetes refuses to evict it.
+      HealthCheckMissing: The run would disrupt a pool that has a `healthCheck`, and has neither that command nor `--health-check`. It cannot be ignored.
       UnmanagedPods: No controller would recreate some evicted pods.
       WebhookDown: A required admission webhook does not respond, so pods cannot be recreated.
       PodDenied: Admission would deny a pod when it is recreated.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from kubeboot import timeouts
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from kubeboot.config.node import Role
     from kubeboot.config.problems import Problem
     from kubeboot.config.spec import ClusterSpec
+    from kubeboot.kube.clients.api import ApiView, Object
 
 ADMIN_KUBECONFIGS = (SUPER_ADMIN_CONF, ADMIN_CONF)
 """The first one is authorised before the API server has its RBAC roles."""
@@ -31,6 +32,7 @@ class RunOptions:
     ignore_preflight: frozenset[str] = frozenset()
     install_packages: bool = False
     offer_packages: PackageOffer | None = None
+    health_check: str = dataclasses.field(default="", repr=False)
     dry_run: bool = False
 
 
@@ -178,9 +180,13 @@ class WorkloadOptions:
     """A shell command that must succeed before each machine."""
     stops: bool = True
     """Whether a wait that expires stops the run, which a later run then resumes."""
+    needs_checks: bool = True
+    """Whether the health checks of pools apply."""
+    has_default_limit: bool = True
+    """Whether --max-unavailable is unset, so that a pool's larger `maxUnavailable` counts."""
 
 
-NO_WAIT = WorkloadOptions(waits=False)
+NO_WAIT = WorkloadOptions(waits=False, needs_checks=False, has_default_limit=False)
 """The options of rollbacks and repairs."""
 
 
@@ -195,6 +201,8 @@ class NodeRemoveOptions:
     dry_run: bool = False
     workloads: WorkloadOptions = WorkloadOptions()
     ignore_preflight: frozenset[str] = frozenset()
+    read_pools: Callable[[ApiView, Object], Iterable[str]] = lambda api, node: ()
+    """Reads the pools that a Node's machine has by name."""
 
 
 @dataclasses.dataclass(frozen=True)

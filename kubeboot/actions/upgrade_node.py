@@ -11,7 +11,7 @@ from kubeboot.actions.machine.run_plan import dry_run, run_plan, without_frame
 from kubeboot.actions.options import NO_WAIT, WorkloadOptions
 from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import existing_settings
-from kubeboot.actions.workloads import health_check, own_drain
+from kubeboot.actions.workloads import own_checks, own_drain
 from kubeboot.components.kubelet.kubeconfig import PATH
 from kubeboot.components.network import providers
 from kubeboot.components.upgrade import upgrade_steps
@@ -85,15 +85,15 @@ def upgrade_worker(
         drain = plans.plan_drain(node.name, node.name, drain_seconds, ignored=ignored)
     if workloads.waits and running != version:
         emit(Notice("warning", _CANNOT_WAIT))
+    if running != version or workloads.health_check:
+        checks = own_checks.create(cluster.spec, spec, node, host, api, workloads, emit)
+        checks.require({node.name: node.name}, dry=dry)
     if dry:
         steps = (*drain.steps, *plan.steps) if drain else (*plan.steps, *uncordon.steps)
         dry_run(dataclasses.replace(plan, steps=steps), node.name, host, api, emit)
         if drain:
             emit(Notice("info", f"{node.name} is drained first, and uncordoned once it runs {version}"))
         return NodeUpgradeResult(node.name, version, 0, 0)
-    if workloads.health_check:
-        tell = lambda text: emit(Notice("info", text))  # noqa: E731
-        health_check.require(workloads.health_check, node.name, workloads.seconds, tell)
     target = LocalHost(node.name)
     run = functools.partial(run_plan, host=target, api=api, emit=emit)
     if drain:

@@ -33,6 +33,7 @@ _OPTIONAL = (
     "--token",
     "--no-drain",
     "--drain-timeout",
+    "--workload-timeout",
     "--external-etcd",
     "--ignore-preflight-errors",
 )

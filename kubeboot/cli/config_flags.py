@@ -122,6 +122,7 @@ class RunFields(TypedDict):
     ignore_preflight: frozenset[str]
     install_packages: bool
     offer_packages: PackageOffer | None
+    health_check: str
     dry_run: bool
 
 
@@ -135,6 +136,7 @@ def run_fields(ctx: click.Context, configured: RunSettings) -> RunFields:
         ignore_preflight=frozenset(ignored),
         install_packages=params["install_packages"],
         offer_packages=package_offer.create(ctx, dry_run=dry_run),
+        health_check=params["health_check"] or "",
         dry_run=dry_run,
     )
 

@@ -245,6 +245,13 @@ drain_timeout_option = click.option(
 )
 
 
+health_check_option = click.option(
+    "--health-check",
+    metavar="COMMAND",
+    help="a shell command that must succeed before each machine; it is repeated until it does",
+)
+
+
 workload_options = combine(
     click.option(
         "--workload-timeout",
@@ -257,23 +264,24 @@ workload_options = combine(
     click.option(
         "--no-workload-wait", is_flag=True, help="do not wait for workloads to recover after a machine"
     ),
-    click.option(
-        "--health-check",
-        metavar="COMMAND",
-        help="a shell command that must succeed before each machine; it is repeated until it does",
-    ),
+    health_check_option,
 )
 """The options of the commands that wait for workloads after each machine."""
 
 
 def read_workload_options(params: Mapping[str, Any]) -> WorkloadOptions:
-    """Return what `workload_options` has parsed. A command without these options waits for nothing."""
+    """Return what `workload_options` has parsed. A command waits and checks only if it has the option."""
     from kubeboot.actions.options import NO_WAIT, WorkloadOptions
 
-    if "workload_timeout" not in params:
+    if "health_check" not in params:
         return NO_WAIT
-    seconds = params["workload_timeout"].total_seconds()
-    return WorkloadOptions(seconds, not params["no_workload_wait"], params["health_check"] or "")
+    limit = params.get("workload_timeout")
+    return WorkloadOptions(
+        timeouts.WORKLOAD_SECONDS if limit is None else limit.total_seconds(),
+        not params.get("no_workload_wait", True),
+        params["health_check"] or "",
+        has_default_limit=params.get("max_unavailable") is None,
+    )
 
 
 kubeconfig_option = click.option(
@@ -290,6 +298,7 @@ run_options = combine(
     skip_phases_option,
     ignore_preflight_errors_option,
     install_packages_option,
+    health_check_option,
     dry_run_option,
     timeout_scale_option,
 )

@@ -45,7 +45,7 @@ _SSH_VALUES: Mapping[str, str] = {
 _QUANTITY = re.compile(r"True|False|(\d+(\.\d+)?([smhdwy%]|[KMGT]i?)?){1,3}")
 _ADDRESSES = re.compile(r"[\da-f.:/-]+")
 _DIRECTORY = re.compile(r"(/\w[\w.-]*)+")
-_COMMAND = re.compile(r"^hooks|command$|bundle$", re.IGNORECASE)
+_COMMAND = re.compile(r"^hooks|command$|bundle$|healthCheck$", re.IGNORECASE)
 
 
 def require_harmless(path: str, read: Read) -> None:

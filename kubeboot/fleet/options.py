@@ -78,7 +78,7 @@ class UpgradeOptions:
     fleet: FleetOptions
     drains: bool = True
     """Whether to drain a Node before a kubelet of another minor version starts."""
-    max_unavailable: str = "10%"
+    max_unavailable: str | None = None
     """How many workers to upgrade at once after the first one: a number or a percentage."""
 
     is_local: bool = False
@@ -86,8 +86,12 @@ class UpgradeOptions:
 
     def batch_size(self, workers: int) -> int:
         """Return how many workers are upgraded at once, which is at least one."""
-        text = self.max_unavailable
-        return max(1, workers * int(text[:-1]) // 100 if text.endswith("%") else int(text))
+        return share_of(self.max_unavailable or "10%", workers)
+
+
+def share_of(share: str, machines: int) -> int:
+    """Return a number, or a percentage of the machines, as a number that is at least one."""
+    return max(1, machines * int(share[:-1]) // 100 if share.endswith("%") else int(share))
 
 
 @dataclasses.dataclass(frozen=True)

@@ -37,14 +37,14 @@ def additions(groups: Groups) -> Groups:
     return {name: hosts for name, hosts in added.items() if hosts}
 
 
-def write_sources(added: Groups, folder: Path) -> tuple[str, ...]:
+def write_sources(added: Groups, folder: Path, name: str = "kubespray-groups") -> tuple[str, ...]:
     """Write the inventory sources that add these hosts, and return their paths.
 
     They must follow the user's inventory, because `inventory_dir` is that of a host's first source.
     """
     if not added:
         return ()
-    path = folder / "kubespray-groups.json"
-    groups = {name: {"hosts": dict.fromkeys(hosts)} for name, hosts in added.items()}
+    path = folder / f"{name}.json"
+    groups = {group: {"hosts": dict.fromkeys(hosts)} for group, hosts in added.items()}
     path.write_text(json.dumps(groups), encoding="utf-8")
     return (str(path),)

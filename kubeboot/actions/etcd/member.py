@@ -14,6 +14,7 @@ from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import endpoint_network, packages, preflight
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.actions.state import alone
+from kubeboot.actions.workloads import own_checks
 from kubeboot.artifacts import sources
 from kubeboot.components.credentials import certificates
 from kubeboot.components.etcd import client_certificate, etcd_machine, local_member, member_wait
@@ -72,6 +73,8 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     if facts.uid == 0:
         plan = migrations.add_to(plan, migrations.Machine(host, spec, node))
     plan = packages.with_installation(plan, installation)
+    if existing is not None:
+        own_checks.require_for_repeat(plan, spec, options.spec, node, host, NoApi(), cluster, options, emit)
     if options.dry_run:
         dry_run(plan, node.name, host, NoApi(), emit, cluster=cluster)
         return EtcdMachineResult(0, 0, 0.0, node.name)

@@ -13,12 +13,14 @@ from kubeboot.actions.options import NodeRemoveOptions, NodeRemoveResult
 from kubeboot.actions.removal import load_balancer, own_cluster, quorum
 from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.workloads.guard import WorkloadGuard
+from kubeboot.actions.workloads.pool_checks import HealthChecks
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.components.node import servers
 from kubeboot.components.node.local_volumes import claims_on, describe_stranded
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.workloads.turns import Turn
+from kubeboot.config import pools
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import View
@@ -58,15 +60,22 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
             else _plan_other(options, cluster, removed, emit)
         )
     access = ClusterAccess(api, etcd)
+    checks, is_drained = (
+        _create_checks(options, api, removed, emit),
+        removed.node is not None and not options.force,
+    )
+    machines = {removed.name: removed.name} if is_drained else {}
     if options.dry_run:
+        checks.require(machines, dry=True)
         dry_run(plan, host.name, host, api, emit, cluster=access)
         return NodeRemoveResult(0, 0, 0.0, 0)
     leave.require_possible(plan, View(host, api, etcd))
     lost = () if removed.node is None and removed.has_namesake else claims_on(api, removed.name)
-    guard = WorkloadGuard(api, "remove", options.workloads, emit)
-    if removed.node is not None and not options.force:
+    guard = WorkloadGuard(api, "remove", options.workloads, emit, checks)
+    if is_drained:
+        checks.require_known(machines)
         guard.begin({removed.name})
-        guard.before({removed.name: removed.name}, leaves=True)
+        guard.before(machines, leaves=True)
     with guard.turn(removed.name) as turn:
         plan = _plan(options, cluster, removed, turn) if removed.node is not None else plan
         outcome = run_plan(plan, LocalHost(host.name), api, emit, cluster=access)
@@ -83,6 +92,16 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
     if not is_repair:
         guard.finish()
     return NodeRemoveResult(outcome.changed, outcome.ok, outcome.seconds, voters)
+
+
+def _create_checks(
+    options: NodeRemoveOptions, api: ApiView, removed: RemovedNode, emit: Emit
+) -> HealthChecks:
+    if removed.node is None or options.force:
+        return HealthChecks(api, options.workloads, emit)
+    stored, role = cluster_spec(api).pools, "worker" if removed.is_worker else "control-plane"
+    own = (pools.ALL, role, *options.read_pools(api, removed.node)) if stored else ()
+    return HealthChecks(api, options.workloads, emit, stored, None, lambda _: own)
 
 
 @dataclasses.dataclass(frozen=True)

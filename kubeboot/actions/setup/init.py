@@ -31,6 +31,7 @@ from kubeboot.actions.setup.init_settings import Settings
 from kubeboot.actions.state import alone
 from kubeboot.actions.state.holding import Past
 from kubeboot.actions.state.verdict import Verdict
+from kubeboot.actions.workloads import own_checks
 from kubeboot.artifacts import sources
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.load_balancer import haproxy
@@ -73,6 +74,9 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     wanted = _with_rendering(options, wanted, ready, emit)
     run = _prepare(options, wanted, host, facts, emit)
     plan, access = init_planning.plan(run, host, own, ready)
+    if ready and not revived:
+        spec, node = wanted.spec, wanted.node
+        own_checks.require_for_repeat(plan, spec, options.spec, node, host, ready, access, options, emit)
     return _apply(run, plan, host, emit, access, revived)
 
 
@@ -136,6 +140,7 @@ def _apply(
     target = LocalHost(node.name)
     outcome = run_plan(plan, target, api, emit, cluster=access)
     outcome = dataclasses.replace(outcome, changed=outcome.changed + revived)
+    own_checks.announce_pools(node, api)
     if outcome.changed:
         kubeboot_version.record(api)
     if options.certificate_key is not None:

@@ -33,6 +33,7 @@ from kubeboot.actions.setup import (
 )
 from kubeboot.actions.setup.cluster_wait import ClusterWait
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
+from kubeboot.actions.workloads import own_checks
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import drill_machine, identity
@@ -100,6 +101,9 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     plan = packages.with_installation(plan, installation)
     local_api, access = _access(machine, emit)
     name, cluster_name = machine.node.name, machine.spec.cluster_name
+    if machine.facts.uid == 0:
+        spec, node, host = machine.spec, machine.node, machine.host
+        own_checks.require_for_repeat(plan, spec, options.spec, node, host, local_api, access, options, emit)
     if options.dry_run:
         dry_run(plan, name, machine.host, local_api, emit, cluster=access)
         return JoinResult(0, 0, 0.0, name, cluster_name, role=options.role)
@@ -107,6 +111,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     ignored = options.ignore_preflight
     with rejoining_worker.drained(plan, target, local_api, version, ignored, emit) as permitted:
         outcome = run_plan(permitted, target, local_api, emit, cluster=access)
+    own_checks.announce_pools(machine.node, _as_kubelet(machine) or local_api)
     if outcome.changed and options.role == "control_plane":
         kubeboot_version.record(local_api)
     if options.role == "load_balancer" and read_if_permitted(machine.api) is None:
@@ -134,12 +139,18 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
 
 
 def _traffic_check(machine: _Machine, api: Api, emit: Emit) -> TrafficCheck:
+    return TrafficCheck(machine.spec, api, emit, machine.options.skip, _as_kubelet(machine))
+
+
+def _as_kubelet(machine: _Machine) -> Api | None:
     """A worker does not use its own haproxy, whose pod may be taking over from the stand-in just now."""
-    options, kubelet = machine.options, None
-    if options.role == "worker":
-        server = addresses.url(options.host, options.port)
-        kubelet = cluster_access.lazy_api(machine.host, (kubeconfig.PATH,), server)
-    return TrafficCheck(machine.spec, api, emit, options.skip, kubelet)
+    options = machine.options
+    server = addresses.url(options.host, options.port)
+    return (
+        cluster_access.lazy_api(machine.host, (kubeconfig.PATH,), server)
+        if options.role == "worker"
+        else None
+    )
 
 
 @dataclasses.dataclass(frozen=True)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 
 from kubeboot import errors, unknown
 from kubeboot.actions.options import WorkloadOptions
-from kubeboot.actions.workloads import health_check
+from kubeboot.actions.workloads.pool_checks import HealthChecks
 from kubeboot.components.node import placement
 from kubeboot.components.node.placement import NodeState
 from kubeboot.components.workloads import batches, record
@@ -35,8 +35,11 @@ class WorkloadGuard:
     What another command has left is awaited only before this run disrupts the same workloads.
     """
 
-    def __init__(self, api: Api, command: str, options: WorkloadOptions, emit: Emit) -> None:
+    def __init__(
+        self, api: Api, command: str, options: WorkloadOptions, emit: Emit, checks: HealthChecks | None = None
+    ) -> None:
         self._api, self._command, self._options, self._emit = api, command, options, emit
+        self.checks = checks or HealthChecks(api, options, emit)
         self._view = ClusterView(api)
         self._ledger = Ledger(self._view, options.seconds, _LARGEST_BATCH)
         """What is expected of each workload that has been disrupted. Only `finish` clears it."""
@@ -151,7 +154,8 @@ class WorkloadGuard:
         `machines` has the Node of each machine, or "" if it has none. `leaves`: they are being removed.
         """
         nodes, self._batch = [*filter(None, machines.values())], None
-        if not (self._options.waits or self._options.health_check):
+        has_checks = self._options.health_check or any(map(self.checks.of_pools, machines))
+        if not (self._options.waits or has_checks):
             return
         self.begin(())
         resumed, self._unfinished = self._unfinished.intersection(nodes), self._unfinished.difference(nodes)
@@ -164,10 +168,10 @@ class WorkloadGuard:
         interrupted = resumed | self._unfinished if resumed else resumed
         batch = Batch(self._ledger, self._tell, nodes, interrupted, leaves=leaves)
         is_gated = stops_pods and self._options.stops
-        if self._options.health_check:
+        if has_checks:
             if self._options.waits:
                 self._wait_for_start(batch, is_resumed=bool(resumed), is_gated=is_gated)
-            self._check_health(machines)
+            self.checks.run(machines)
         if self._options.waits:
             self._wait_for_start(batch, is_resumed=bool(resumed), is_gated=is_gated)
             with self._view.last():
@@ -201,12 +205,6 @@ class WorkloadGuard:
             return () if is_resumed else self._attendance.describe_failed(away)
 
         self._wait(find_lacking, find_failed, lambda: conflicts)
-
-    def _check_health(self, machines: Mapping[str, str]) -> None:
-        for machine, name in machines.items():
-            node = self._read_node(name) if name else None
-            if not (node and node.is_in_maintenance):
-                health_check.require(self._options.health_check, machine, self._options.seconds, self._tell)
 
     @contextlib.contextmanager
     def turn(self, node: str) -> Iterator[Turn | None]:

@@ -18,9 +18,11 @@ _CANNOT_RUN = (126, 127)
 _SHOWN = 300
 
 
-def require(command: str, machine: str, seconds: float, tell: Callable[[str], None]) -> None:
+def require(command: str, machine: str, seconds: float, tell: Callable[[str], None], pool: str = "") -> None:
     """Repeat the shell command until it succeeds. It is never printed, because it may contain a secret."""
     deadline, last = waiting.Deadline(seconds), ""
+    check = f"the health check of the pool {pool}" if pool else "the health check"
+    source = f"pools.{pool}.healthCheck" if pool else "--health-check"
 
     def probe() -> waiting.NotYet | None:
         nonlocal last
@@ -31,16 +33,16 @@ def require(command: str, machine: str, seconds: float, tell: Callable[[str], No
             return waiting.NotYet(last or "it has not exited")
         is_first, last = not last, f"it exited with code {code}{f': {output}' if output else ''}"
         if code in _CANNOT_RUN:
-            message = f"{machine} was not changed, because the health check cannot run: {last}"
-            raise errors.UsageProblem(message, hint="correct the command in --health-check", reason=REASON)
+            message = f"{machine} was not changed, because {check} cannot run: {last}"
+            raise errors.UsageProblem(message, hint=f"correct the command in {source}", reason=REASON)
         if is_first:
-            tell(f"waiting up to {deadline.remaining:.0f}s for the health check before {machine}: {last}")
+            tell(f"waiting up to {deadline.remaining:.0f}s for {check} before {machine}: {last}")
         return waiting.NotYet(last)
 
-    expired = waiting.poll(probe, "the health check", deadline, interval=_PAUSE, report=waiting.silently)
+    expired = waiting.poll(probe, check, deadline, interval=_PAUSE, report=waiting.silently)
     if expired is not None:
         raise errors.TimedOut(
-            f"{machine} was not changed, because the health check has not passed in {expired.waited:.0f}s: "
+            f"{machine} was not changed, because {check} has not passed in {expired.waited:.0f}s: "
             f"{expired.state}",
             hint="run the same command again once the check passes, or raise --workload-timeout",
             reason=REASON,

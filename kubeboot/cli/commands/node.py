@@ -46,6 +46,7 @@ def remove(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     """Remove the machine, and print how many members etcd has left."""
     from kubeboot.actions.options import NodeRemoveOptions
     from kubeboot.actions.removal import remove_node, reset
+    from kubeboot.fleet.discovery import node_pools
     from kubeboot.kube.objects import member_names
 
     name, dry_run = params["name"], params["dry_run"]
@@ -61,6 +62,7 @@ def remove(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         dry_run,
         options.read_workload_options(params),
         frozenset(params["ignore_preflight_errors"]),
+        node_pools.read,
     )
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = remove_node.remove(remove_options, emit)

@@ -44,6 +44,7 @@ SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
 @click.option(
     "--undo", is_flag=True, help="roll back to the old CA or key; possible until the `distrust` stage"
 )
+@options.health_check_option
 @options.dry_run_option
 @fleet_options.inventory_option
 @fleet_options.from_option
@@ -54,11 +55,13 @@ SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
 @click.pass_context
 def rotate_ca(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Run the rotation, or print its plan. The exit code is 1 if any machine did not finish."""
+    from kubeboot.actions.options import NO_WAIT
     from kubeboot.cli import fleet_selection
     from kubeboot.fleet.options import RotateOptions
 
     fleet = fleet_selection.select(ctx)
-    asked = RotateOptions(fleet.options, params["name"], params["until"], params["undo"])
+    chosen = dataclasses.replace(fleet.options, workloads=NO_WAIT) if params["undo"] else fleet.options
+    asked = RotateOptions(chosen, params["name"], params["until"], params["undo"])
     if params["dry_run"]:
         from kubeboot.fleet.rotate import preview
 

@@ -116,6 +116,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
     ),
 )
 @_shared_options
+@options.health_check_option
 @click.option("--out", metavar="FILE", help="save the plan for `up --plan`, unless it fails")
 @options.timeout_scale_option
 @click.pass_context

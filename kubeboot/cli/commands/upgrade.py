@@ -42,10 +42,9 @@ def max_unavailable_option(what: str) -> Callable[[options.F], options.F]:
     return click.option(
         "--max-unavailable",
         type=Share(),
-        default="10%",
-        show_default=True,
         metavar="NUMBER|PERCENT",
-        help=f"how many {what} at once, after the first one has succeeded",
+        help=f"how many {what} at once, after the first one has succeeded; default 10%, or a pool's "
+        "maxUnavailable",
     )
 
 
@@ -98,6 +97,7 @@ def upgrade() -> None:
 )
 @click.argument("version", required=False)
 @_machine_options
+@options.health_check_option
 @options.ignore_preflight_errors_option
 @click.pass_context
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
@@ -214,7 +214,7 @@ def _build_options(ctx: click.Context, params: dict[str, Any]) -> tuple[UpgradeO
     made = UpgradeOptions(
         fleet.options,
         drains=not params["no_drain"],
-        max_unavailable=params.get("max_unavailable", "10%"),
+        max_unavailable=params.get("max_unavailable"),
         is_local=fleet.is_local,
     )
     return made, fleet.prompter

@@ -19,7 +19,7 @@ from kubeboot.config import pool_marks
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.pool_marks import PoolMarks, Taint
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Check, Drift, Later, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import removed_nodes
 from kubeboot.kube.clients.api import (
@@ -64,7 +64,10 @@ class MarkNode(objects.ApiStep):
             warning = f"the Node keeps {kept}, because only its own files say that a pool set it"
         if kept := ", ".join(_format_taint(each) for each in _taints(node) if each in self.doubtful_taints):
             warning = f"the Node keeps the taint {kept}, because only its own files say that kubeboot set it"
-        return Drift(f"Node {self.node}: {missing}", "change", warning=warning) if missing else Ok(warning)
+        added = {*pool_marks.taints(self.pools.given if self.pools else {})}.difference(_taints(node))
+        impact = Impact.DRAIN if any(effect == "NoExecute" for _, _, effect in added) else None
+        drift = Drift(f"Node {self.node}: {missing}", "change", warning=warning, impact=impact)
+        return drift if missing else Ok(warning)
 
     def apply(self, target: Target, values: Values) -> None:
         """Retry on conflicts, because the taints are a single list that controllers also change."""

@@ -32,6 +32,7 @@ def adopt(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open
             for name in run.results.without_failed(run.selected):
                 run.results.add(HostFinished(name, "ok"))
             return
+        run.disruptions.require_checks(task for task in found.tasks.values() if task.name in found.foreign)
         if not record.is_under_way:
             checks.require_ready(run, found)
             record = Adoption(*started_now())

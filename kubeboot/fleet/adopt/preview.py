@@ -46,6 +46,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         stages = () if is_done else tuple(s for s in ClusterAdoption(run, found, record).stages() if s.title)
         failed = (result for result in run.final_results() if result.state == "failed")
         findings = (*(Finding("Machine", r.message, r.hint or "", host=r.host) for r in failed), *findings)
+        findings += run.disruptions.preview_checks(t for t in found.tasks.values() if t.name in found.foreign)
         for outage in outages.find(run, found.foreign, "is adopted"):
             emit(Notice("warning", outage.message))
         return AdoptionPlan(record, _document(run.factory.spec), stages, findings, comparison.changes)

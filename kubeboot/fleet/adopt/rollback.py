@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.actions.options import NO_WAIT, WorkloadOptions
+from kubeboot.actions.options import NO_WAIT
 from kubeboot.components.kubelet.config import LOCAL_LB
 from kubeboot.config import versions
 from kubeboot.engine import journal
@@ -27,7 +27,7 @@ from kubeboot.kube.clients.api import Object, describe_object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.adoption_record import Adoption
 
-_BRIEF_WAIT = WorkloadOptions(seconds=60.0, stops=False)
+_BRIEF_WAIT = dataclasses.replace(NO_WAIT, seconds=60.0, waits=True, stops=False)
 """The wait while the endpoints of Services are held. No workload can stop a rollback."""
 
 

@@ -15,6 +15,7 @@ from kubeboot.fleet.maintenance.stages import ClusterMaintenance
 from kubeboot.fleet.options import FleetResult
 from kubeboot.fleet.runs import staged_run
 from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding
 
@@ -40,8 +41,12 @@ class MaintenancePlan:
         return tuple(each.task.on for each in self.needs.values() if each.has_work and each.drains)
 
     @property
+    def work(self) -> tuple[Task, ...]:
+        return tuple(each.task for each in self.needs.values() if each.has_work)
+
+    @property
     def has_changes(self) -> bool:
-        return any(each.has_work for each in self.needs.values())
+        return bool(self.work)
 
 
 def preview(
@@ -49,7 +54,9 @@ def preview(
 ) -> MaintenancePlan:
     """Return the plan without carrying it out."""
     with staged_run.preview_cluster(options.purpose, options.fleet, emit, opener) as run:
-        return _plan(run, options)[1]
+        plan = _plan(run, options)[1]
+        unchecked = run.disruptions.preview_checks(plan.work)
+        return dataclasses.replace(plan, findings=(*plan.findings, *unchecked))
 
 
 def apply(
@@ -69,6 +76,7 @@ def apply(
             run.results.skip(plan.needs, why)
             return
         preflight.raise_for_findings(plan.findings, emit)
+        run.disruptions.require_checks(plan.work)
         confirm(plan)
         if maintenance.run(plan.stages, locks):
             maintenance.report_finished()

@@ -37,11 +37,13 @@ class ClusterMaintenance(StagedRun):
     def stages(self) -> tuple[Stage, ...]:
         """Return the stages in order, or none if there is no work and no unfinished earlier run."""
         interrupted = [each.task for each in self._needs.values() if each.is_interrupted]
-        workers = self._waiting("worker")
+        canaries, others = self._run.disruptions.canaries(self._waiting("worker"))
+        canary = "one worker of each pool" if canaries[1:] else "one worker"
+        pace = "as their pools allow" if self._run.disruptions.pools.limits else _at_a_time(self._batch_size)
         table = (
             ("finish the machines of the interrupted run", self._resume, interrupted),
-            ("one worker as a canary", self._change_together, workers[:1]),
-            (f"the other workers, {_at_a_time(self._batch_size)}", self._change_in_batches, workers[1:]),
+            (f"{canary} as a canary", self._change_in_turn, canaries),
+            (f"the other workers, {pace}", self._change_in_batches, others),
             ("load balancers, one at a time", self._change_in_turn, self._waiting("load_balancer")),
             ("control planes and etcd, one at a time, the leader last", self._change_in_turn,
              sorted(self._waiting("control_plane", "etcd"), key=self._is_leader)),

@@ -34,6 +34,12 @@ def is_wanted(run: FleetRun) -> bool:
     return _unfinished(run) is not None or wanted.encryption != current.encryption
 
 
+def is_rollback(run: FleetRun) -> bool:
+    """Return whether the run reverses an unfinished switch."""
+    earlier = _unfinished(run)
+    return earlier is not None and earlier.encryption != run.options.spec.networking.encryption
+
+
 def switch(run: FleetRun) -> bool:
     """Switch stage by stage, resuming or reversing any earlier run. Return whether all Nodes are done.
 
@@ -41,8 +47,8 @@ def switch(run: FleetRun) -> bool:
     """
     spec = network_change.with_only(run, "encryption", "mtu")
     spec = spec.model_copy(update={"open_firewall": spec.open_firewall or run.options.spec.open_firewall})
-    if (earlier := _unfinished(run)) and earlier.encryption != spec.networking.encryption:
-        run.options = dataclasses.replace(run.options, workloads=NO_WAIT)  # Going back is a rollback.
+    if is_rollback(run):
+        run.options = dataclasses.replace(run.options, workloads=NO_WAIT)
     staged = _prepare(run, network_change.plan_tasks(run, spec))
     with locking(run) as locks:
         return staged.run(staged.stages(), locks)

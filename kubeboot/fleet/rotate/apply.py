@@ -10,7 +10,7 @@ from kubeboot.fleet.options import FleetResult, RotateOptions
 from kubeboot.fleet.rotate import begin
 from kubeboot.fleet.rotate.authority import KubernetesCaRotation
 from kubeboot.fleet.rotate.etcd import EtcdRotation
-from kubeboot.fleet.rotate.stages import ClusterRotation
+from kubeboot.fleet.rotate.stages import ClusterRotation, find_disrupted
 from kubeboot.fleet.runs import purpose, staged_run
 from kubeboot.fleet.runs.run import FleetRun
 
@@ -24,6 +24,7 @@ def rotate(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.op
         begin.connect(run, options.subject)
         record, pairs = begin.begin(run, options)
         tasks = begin.plan_tasks(run, record)
+        run.disruptions.require_checks(find_disrupted(record, options.until, tasks.values()))
         rotation = _KINDS.get(options.subject, ClusterRotation)(run, tasks, record, pairs)
         rotation.run(rotation.stages(options.until), locks)
 

@@ -14,7 +14,6 @@ from kubeboot.fleet.discovery import left_out, members
 from kubeboot.fleet.rotate import begin, checks
 from kubeboot.fleet.rotate.plans import rotation_ca as plans
 from kubeboot.fleet.rotate.stages import ClusterRotation
-from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.results import RunStopped
 from kubeboot.fleet.runs.staged_run import node_of, plan_tasks
 from kubeboot.fleet.runs.tasks import Task
@@ -67,9 +66,11 @@ class KubernetesCaRotation(ClusterRotation):
             return plans.plan_credentials(task.plan, node_of(task), use.signer, spec)
 
         for task in self._control_planes():
+            self._run.disruptions.check([task])
             self._run_when_healthy(task, plan(task), stage)
-        for batch in worker_batches(self._others()):
-            self._run_all(batch, stage, plan)
+        for wave in self._run.disruptions.waves(self._others()):
+            for batch in self._run.disruptions.by_pools(wave):
+                self._run_all(batch, stage, plan)
         if use.signer == self._pairs.new:
             self._run_on_lead(plans.plan_restarts(self._lead, use.signer, spec), "restarting the system pods")
             self._report_other_daemon_sets()
@@ -87,7 +88,8 @@ class KubernetesCaRotation(ClusterRotation):
         api = cluster_access.connect_with_ca_key(files, cluster.api.server, dialler=cluster.dialler.dial)
         facts = dataclasses.replace(cluster.facts, authority=signer.certificate)
         self._cluster = dataclasses.replace(cluster, api=api, shared_files=files, facts=facts)
-        self._run.cluster = self._cluster
+        self._run.cluster, guard = self._cluster, self._run.disruptions.guard
+        guard.checks = self._run.health_checks()  # They must read the Nodes with the new certificate too.
         self._tasks = plan_tasks(self._run, "KB_ROTATION")
 
     def _others(self) -> list[Task]:

@@ -29,6 +29,7 @@ class EtcdRotation(ClusterRotation):
                 if accepts_both
                 else plans.plan_accept(task.plan, node, spec, use)
             )
+            self._run.disruptions.check([task])
             self._run_when_healthy(task, plan, stage)
         for task in self._control_planes():
             address = node_of(task).address

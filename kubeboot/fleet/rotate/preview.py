@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 
+from kubeboot.actions.workloads import pool_checks
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.engine.events import Emit
 from kubeboot.fleet.access import login
 from kubeboot.fleet.options import RotateOptions
 from kubeboot.fleet.rotate import begin, checks
-from kubeboot.fleet.rotate.stages import REREAD, stages_left
+from kubeboot.fleet.rotate.stages import REREAD, find_disrupted, stages_left
 from kubeboot.fleet.runs import outages, purpose, staged_run
 from kubeboot.kube.records.rotation_record import STAGES, Rotation
 
@@ -48,6 +49,8 @@ def plan(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.open
         begin.connect(run, options.subject, dry_run=True)
         record, _ = begin.begin(run, options)
         tasks = begin.plan_tasks(run, record)
+        disrupted = find_disrupted(record, options.until, tasks.values())
+        pool_checks.refuse(run.disruptions.preview_checks(disrupted))
         api = staged_run.require_cluster(run).api
         planes = [name for name, machine in run.selected.items() if machine.role == "control_plane"]
         is_front_proxy = options.subject == rotation_steps.FRONT_PROXY

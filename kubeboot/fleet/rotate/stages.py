@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
 from kubeboot import unknown, waiting
@@ -174,13 +174,13 @@ class ClusterRotation(StagedRun):
             self._run.runner.emit(Notice("warning", f"{text}: {', '.join(names)}"))
         machines = [task for task in self._tasks.values() if task.machine.role != "etcd"]
         workers = [task for task in machines if not task.is_control_plane]
-        for task in (*self._control_planes(), *workers[:1]):
-            self._run_when_healthy(
-                task, plans.plan_tokens(node_of(task), spec, key_id), "renewing pods' tokens"
-            )
-        self._run_all(
-            workers[1:], "renewing pods' tokens", lambda task: plans.plan_tokens(node_of(task), spec, key_id)
-        )
+        canaries, others = self._run.disruptions.canaries(workers)
+        stage = "renewing pods' tokens"
+        for task in (*self._control_planes(), *canaries):
+            self._run.disruptions.check([task])
+            self._run_when_healthy(task, plans.plan_tokens(node_of(task), spec, key_id), stage)
+        for batch in self._run.disruptions.by_pools(others):
+            self._run_all(batch, stage, lambda task: plans.plan_tokens(node_of(task), spec, key_id))
         self._pause("pods read their new tokens within a minute")
 
     def _require_renewed_elsewhere(self) -> None:
@@ -251,6 +251,15 @@ _ROLLBACK: Mapping[StageName, str] = {
     "sign": "the old key signs again",
     "trust": "servers no longer accept the new key",
 }
+
+
+def find_disrupted(record: Rotation, until: str, tasks: Iterable[Task]) -> list[Task]:
+    """Return the machines whose kubelets the remaining stages restart."""
+    left = {name for name in stages_left(record) if STAGES.index(name) <= STAGES.index(until)}
+    if record.subject == rotation_steps.ETCD:
+        return [task for task in tasks if task.is_control_plane and left - {"create"}]
+    restarts = record.subject in (rotation_steps.CA, rotation_steps.SA) and "sign" in left
+    return [task for task in tasks if restarts and task.machine.role != "etcd"]
 
 
 def stages_left(record: Rotation) -> Mapping[StageName, str]:

@@ -11,8 +11,7 @@ from collections.abc import Callable
 
 from kubeboot import errors, unknown
 from kubeboot.actions.machine.run_plan import dry_run_in_batches, publish_progress, without_frame
-from kubeboot.components.kubelet import checkpoint_change, kubelet_service
-from kubeboot.components.runtime import containerd
+from kubeboot.actions.workloads import pool_checks
 from kubeboot.engine import failpoints, journal
 from kubeboot.engine.events import (
     Decision,
@@ -60,16 +59,13 @@ class Preview:
 
     @property
     def disrupts_pods(self) -> bool:
-        """Whether the kubelet or containerd would restart."""
-        services = (kubelet_service.SERVICE, containerd.SERVICE)
-        return any(
-            step.step in services and step.impact != "none" for step in self.steps if step.state == "drift"
-        )
+        """Whether the kubelet or containerd would restart, or a pool's step may disturb pods."""
+        return pool_checks.disrupts_pods(self.steps)
 
     @property
     def needs_drain(self) -> bool:
         """Whether a checkpoint of the running kubelet would be deleted."""
-        return any(step.step == checkpoint_change.STEP and step.impact == "drain" for step in self.steps)
+        return pool_checks.needs_drain(self.steps)
 
     @property
     def repairs_node(self) -> bool:
@@ -79,6 +75,17 @@ class Preview:
             step for step in self.task.plan.steps if not (is_cluster_object(step) or isinstance(step, Await))
         )
         return "node/ready" in differing and any(step.id in differing for step in own)
+
+    @property
+    def change(self) -> Task:
+        """The task, with what this preview has found out about it."""
+        return dataclasses.replace(
+            self.task,
+            lacks_images=self.imports_images,
+            repairs_node=self.repairs_node,
+            disrupts_pods=self.disrupts_pods,
+            needs_drain=self.needs_drain,
+        )
 
 
 def preview(task: Task, answers: ClusterReadCache) -> Preview:

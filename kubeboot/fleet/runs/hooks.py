@@ -31,7 +31,7 @@ from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.runs import hook_inputs
 from kubeboot.host.ssh.host import SshHost
-from kubeboot.inventory import ansible, ansible_programs, ansible_values, kubespray_groups
+from kubeboot.inventory import ansible, ansible_programs, ansible_values, kubespray_groups, pool_groups
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.steps.playbooks import ClusterHook, MachineHook, hook_mark
 
@@ -46,6 +46,7 @@ class Hooks:
     digests: Mapping[str, str] = dataclasses.field(default_factory=dict, repr=False)
     secrets: tuple[str, ...] = dataclasses.field(default=(), repr=False)
     """The values of the variables that the hooks list."""
+    has_pools: bool = False
 
     def add_to(
         self,
@@ -75,7 +76,9 @@ class Hooks:
 
     def _step(self, hook: str, machine: ConnectedMachine, on: str, requires: frozenset[StepRef]) -> Step:
         playbook, digest, step_id = self.playbooks[hook], self.digests[hook], f"hook/{hook}"
-        playbook_run = PlaybookRun(self.inventory, machine, playbook, on, step_id, self.secrets)
+        playbook_run = PlaybookRun(
+            self.inventory, machine, playbook, on, step_id, self.secrets, self.has_pools
+        )
         run = functools.partial(run_playbook, playbook_run, self.emit)
         title = f"Run {playbook.name} ({hook})"
         if hook == "after_init":
@@ -121,7 +124,8 @@ def load(
     values = (
         each for name, hook in wanted.items() for each in hook_inputs.read_variables(name, hook).values()
     )
-    return Hooks(inventory, emit, playbooks, digests, tuple(values))
+    has_pools = bool(spec.pools) or any(each.placement.listed for each in inventory.machines)
+    return Hooks(inventory, emit, playbooks, digests, tuple(values), has_pools)
 
 
 def find_playbook(name: str, hook: Hook, inventory: Inventory) -> Path:
@@ -181,6 +185,7 @@ class PlaybookRun:
     on: str
     step: str
     secrets: tuple[str, ...] = dataclasses.field(default=(), repr=False)
+    has_pools: bool = False
 
     def hide(self, value: Any) -> Any:  # noqa: ANN401 - Ansible's events
         """Return the value without the secrets, also where Ansible prints them as JSON, or line by line."""
@@ -237,10 +242,7 @@ def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
             private_data_dir=name,
             project_dir=str(playbook_run.playbook.parent),
             playbook=str(playbook_run.playbook),
-            inventory=[
-                source,
-                *kubespray_groups.write_sources(playbook_run.inventory.added_to_groups, folder),
-            ],
+            inventory=[source, *group_sources(playbook_run, folder)],
             limit=playbook_run.machine.name,
             cmdline=shlex.join((*ansible_login.arguments, *variables)),
             passwords=ansible_login.passwords,
@@ -256,6 +258,17 @@ def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
         )
     if result.status != "successful":
         raise events.failure(result.status)
+
+
+def group_sources(playbook_run: PlaybookRun, folder: Path) -> tuple[str, ...]:
+    """Write the inventory sources with kubespray's groups and the pools, and return their paths."""
+    given, machine = playbook_run.inventory, playbook_run.machine.entry
+    has_pools = playbook_run.has_pools or machine.placement.listed
+    pooled = pool_groups.additions(given, (*given.machines, machine)) if has_pools else {}
+    return (
+        *kubespray_groups.write_sources(given.added_to_groups, folder),
+        *kubespray_groups.write_sources(pooled, folder, "pools"),
+    )
 
 
 def _login(machine: ConnectedMachine) -> AnsibleLogin:

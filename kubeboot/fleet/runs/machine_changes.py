@@ -36,13 +36,7 @@ def find_change(run: FleetRun, task: Task, answers: ClusterReadCache, cluster: C
     if preview.refusal is not None:
         raise preview.refusal
     if not preview.clean:
-        return dataclasses.replace(
-            preview.task,
-            lacks_images=preview.imports_images,
-            repairs_node=preview.repairs_node,
-            disrupts_pods=preview.disrupts_pods,
-            needs_drain=preview.needs_drain,
-        )
+        return preview.change
     for decision in preview.decisions:
         run.runner.emit(decision)
     run.results.add(HostFinished(task.name, "ok", ok=len(preview.steps)))

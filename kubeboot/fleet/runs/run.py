@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import dataclasses
 import functools
 import time
@@ -11,10 +12,11 @@ from kubeboot import errors
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.state.verdict import Evidence, State, Verdict
 from kubeboot.actions.workloads.guard import WorkloadGuard
+from kubeboot.actions.workloads.pool_checks import HealthChecks, recorded_pools
 from kubeboot.components.kubelet import checkpoint_change
 from kubeboot.components.kubelet.checkpoint_change import Handling
-from kubeboot.config import endpoint
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config import endpoint, pools
+from kubeboot.config.spec import ClusterSpec, Pool
 from kubeboot.engine.events import HostFinished
 from kubeboot.engine.step import Step
 from kubeboot.fleet.access.connect import Connector, ConnectResult
@@ -28,12 +30,13 @@ from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import etcd, lacking_settings, server_repairs
+from kubeboot.fleet.runs import etcd, lacking_settings, pool_limits, server_repairs
 from kubeboot.fleet.runs.complete_file import CompleteFile
 from kubeboot.fleet.runs.disruptions import Disruptions
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.new_machines import NewMachines
+from kubeboot.fleet.runs.pool_limits import PoolLimits
 from kubeboot.fleet.runs.purpose import UP, Purpose
 from kubeboot.fleet.runs.results import MachineResults, run_finished
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
@@ -123,8 +126,38 @@ class FleetRun:
     def disruptions(self) -> Disruptions:
         """The guard of the applications. Related commands, such as those of `os`, share its record."""
         api, command = self.cluster.api if self.cluster else NoApi(), self.purpose.command.split()[0]
-        guard = WorkloadGuard(api, command, self.options.workloads, self.runner.emit)
-        return Disruptions(guard, self.results, self.lead.name)
+        options = self.options.workloads
+        guard = WorkloadGuard(api, command, options, self.runner.emit, self.health_checks())
+        limits = pool_limits.count(self._defined_pools, self.options.inventory.machines)
+        by_pool = PoolLimits(limits, self._pools_of, options.has_default_limit)
+        return Disruptions(guard, self.results, self.lead.name, by_pool)
+
+    def health_checks(self) -> HealthChecks:
+        """Return the checks. A file drops one only by changing the cluster, so an outdated one skips none."""
+        found, options = self.cluster, self.options
+        spec = found.facts.spec if found and not self.purpose.changes_settings else options.spec
+        api, given = found.api if found else NoApi(), self.given_spec.pools
+        return HealthChecks(api, options.workloads, self.runner.emit, spec.pools, given, self._pools_of)
+
+    @functools.cached_property
+    def _defined_pools(self) -> Mapping[str, Pool]:
+        """A pool that this run deletes has its limit for the last time."""
+        return {**(self.cluster.facts.spec.pools if self.cluster else {}), **self.options.spec.pools}
+
+    def _pools_of(self, machine: str) -> Collection[str]:
+        if not self._defined_pools:
+            return ()
+        facts = self.selected[machine].facts if machine in self.selected else self.facts.get(machine)
+        recorded = recorded_pools(facts.pool_record) if facts else ()
+        return self._defined_pools.keys() & {*self._listed_pools[machine], *recorded}
+
+    @functools.cached_property
+    def _listed_pools(self) -> Mapping[str, set[str]]:
+        """The pools of the listed machines, and those from which this run takes them."""
+        found = collections.defaultdict[str, set[str]](set)
+        for machine in (*self.options.inventory.machines, *self.members.stored):
+            found[machine.name].update(pools.names(machine.role, machine.placement))
+        return found
 
     @functools.cached_property
     def departed(self) -> tuple[Machine, ...]:

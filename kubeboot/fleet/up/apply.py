@@ -117,6 +117,8 @@ def _repair_and_update(
             repairs = may_start if examined.is_down else may_mend and examined.needs_mending
             run = start_revival(examined) if repairs else start_run(examined)
             if (found := run.revival) is None:
+                if run.cluster:
+                    plan.require_checks(examined, run)
                 run = _create_or_update(
                     _continued(run, (*repaired, *upgraded)), lambda: start_run(read()), reviewed
                 )

@@ -12,6 +12,7 @@ from typing import get_args
 from kubeboot import errors, read_only
 from kubeboot.actions.state import advice
 from kubeboot.actions.state.revival import NOT_COMPARED
+from kubeboot.actions.workloads import pool_checks
 from kubeboot.config.node import Role
 from kubeboot.config.rules import feature_gates
 from kubeboot.config.spec import ClusterSpec
@@ -25,7 +26,15 @@ from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.network_switch import apply as network_switch
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.fleet.runs import execute, machine_changes, stored_inventory, workers
+from kubeboot.fleet.runs import (
+    execute,
+    machine_changes,
+    network_change,
+    staged_run,
+    stored_inventory,
+    workers,
+)
+from kubeboot.fleet.runs.disruptions import nodes_of
 from kubeboot.fleet.runs.execute import Preview, TaskRunner
 from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.request import check_request
@@ -51,6 +60,7 @@ from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.preflight.model import Finding
 from kubeboot.steps import playbooks
 
 _REFUSED = "`kubeboot up` would refuse this machine, because it fails preflight"
@@ -87,6 +97,17 @@ def require_reviewed(examined: Examined, reviewed: ReviewedPlan, *, has_upgraded
     with read_only.scope(is_thorough=True):
         _preview(dataclasses.replace(examined, runner=silent), reviewed, has_upgraded=has_upgraded)
     examined.connector.keep_connections()
+
+
+def require_checks(examined: Examined, run: FleetRun) -> None:
+    """Refuse a run that would disrupt a pool whose health check it lacks, before new machines join."""
+    if run.health_checks().lacking:
+        silent = dataclasses.replace(examined.runner, emit=lambda event: None)
+        examined = dataclasses.replace(examined, runner=silent)
+        with read_only.scope(is_thorough=True):
+            _preview_update(examined, found := _Findings(examined))
+        examined.connector.keep_connections()
+        pool_checks.refuse(found.unchecked)
 
 
 def _preview(examined: Examined, reviewed: ReviewedPlan | None, *, has_upgraded: bool = False) -> PlanResult:
@@ -148,6 +169,8 @@ class _Findings:
         self.refused: set[str] = set()
         self.errors: list[str] = []
         """The names of the checks for which `up` would refuse the whole run."""
+        self.changes: list[Task] = []
+        self.unchecked: tuple[Finding, ...] = ()
 
     def emit(self, event: Event) -> None:
         if isinstance(event, PredictedRefusal):
@@ -227,11 +250,16 @@ def _report_update(run: FleetRun, cluster: Cluster, found: _Findings) -> None:
         if departures.replaces_load_balancer(leaving):
             ignored = run.factory.ignored | {"endpointunreachable"}
             run.factory = dataclasses.replace(run.factory, ignored=ignored)
+        disrupted: dict[str, Task] = {}
         if ipv6.is_wanted(run):
             tasks = add_ipv6.preview(run)
+            disrupted = staged_run.members(tasks)
             found.disruptions.append(Disruption("add-ipv6", CLUSTER, description="add IPv6 permanently"))
         elif network_switch.is_wanted(run):
             tasks = network_switch.preview(run)
+            disrupted = (
+                {} if network_switch.is_rollback(run) else network_change.nodes(staged_run.members(tasks))
+            )
         else:
             tasks = run.plan_machines(cluster, run.plan_etcd_machines(cluster), removed)
         _report_all(run, update.expecting_new_members(tasks), (*removed, *demoted), found)
@@ -242,6 +270,10 @@ def _report_update(run: FleetRun, cluster: Cluster, found: _Findings) -> None:
             found.refused |= {result.host} if result.state == "failed" else set()
             found.add(departure.name, steps, is_member=False)
             found.disruptions += plan_departures.disruptions(departure)
+        disrupted |= update.find_guarded(run, cluster, found.changes)
+        machines = {**nodes_of(disrupted.values()), **plan_departures.drained(cluster, leaving)}
+        found.unchecked = run.health_checks().preview(machines)
+        pool_checks.predict(found.unchecked, run.runner.emit)
 
 
 def _report_all(
@@ -249,6 +281,8 @@ def _report_all(
 ) -> None:
     for preview in _previews(run, tasks, leaving):
         _report(run, found.without_repeats(preview), found)
+        if preview.task.is_member and not preview.clean:
+            found.changes.append(preview.change)
 
 
 def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:

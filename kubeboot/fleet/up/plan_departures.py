@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from kubeboot import unknown
 from kubeboot.components.node.drain import Drain
@@ -12,6 +12,7 @@ from kubeboot.components.node.leave import endpoint_outage
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import HostFinished, StepFinished
 from kubeboot.engine.step import Impact
+from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import execute
 from kubeboot.fleet.runs.results import report_steps
 from kubeboot.fleet.runs.tasks import Task
@@ -59,6 +60,16 @@ def disruptions(departure: Departure) -> Iterator[Disruption]:
         yield Disruption("remove", departure.name, description=f"remove it from the cluster{reset}")
     if departure.reached and departure.role in NODE_ROLES:
         yield Disruption("drain", departure.name, description="drain the Node")
+
+
+def drained(cluster: Cluster, departures: Iterable[Departure]) -> dict[str, str]:
+    """Return the machines that wait for health checks, each with its Node, or "" if it has none."""
+    nodes = {
+        each.name: unknown.attempt(lambda: each.find_node(cluster).name) if each.role in NODE_ROLES else ""  # noqa: B023
+        for each in departures
+        if each.reached
+    }
+    return {name: node for name, node in nodes.items() if isinstance(node, str)}
 
 
 def _leave(clients: Clients, departure: Departure) -> Iterator[StepFinished]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
@@ -19,7 +19,7 @@ from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import health, machine_changes, machine_preflight, stored_inventory, workers
-from kubeboot.fleet.runs.batches import worker_batches
+from kubeboot.fleet.runs.disruptions import Disruptions
 from kubeboot.fleet.runs.results import GOOD, TRY_AGAIN, RunStopped
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
@@ -174,21 +174,18 @@ class ClusterUpdate:
         for name, task in postponed.items():
             others[name] = dataclasses.replace(task, plan=plans.without_cluster_objects(task.plan))
         reinstalled = [name for name in new_members if any(name == each.name for each in run.members.all)]
-        waves = _waves(
-            self._cluster,
-            run.results.without_failed(others),
-            run.results.without_failed(new_members),
-            reinstalled,
-            run.disruptions.guard.is_unfinished,
-            {each.name: each.is_down for each in run.verdict.emptied},
-        )
+        others, new_members = run.results.without_failed(others), run.results.without_failed(new_members)
         problem = self._refused_member() or self._announce_endpoint() or self._import_images()
         broken = {task.on for task in self._changes.values() if task.is_down or _is_broken(task)}
         broken |= {each.node_name for each in run.verdict.lineage.dropped}
-        if disruptive := [task for task in self._changes.values() if task.disrupts_pods]:
-            drained = {task.on for task in disruptive if task.needs_drain}
-            run.disruptions.begin(disruptive, drained, drained_changes.batch_size(run) if drained else None)
-        for wave in waves:
+        disruptive = [task for task in self._changes.values() if task.disrupts_pods]
+        drained = {task.on for task in disruptive if task.needs_drain}
+        size = drained_changes.batch_size(run) if drained else None
+        if disruptive:
+            run.disruptions.begin(disruptive, drained, size)
+        emptied = {each.name: each.is_down for each in run.verdict.emptied}
+        guarded = find_guarded(run, self._cluster, self._changes.values()).keys()
+        for wave in _waves(self._cluster, others, new_members, reinstalled, run.disruptions, emptied):
             if problem is None and _is_vital(wave[0]) and not wave[0].is_down:
                 # A reinstalled etcd machine replaces its own dead member.
                 joining = {task.on for task in wave if not task.is_member}
@@ -197,7 +194,7 @@ class ClusterUpdate:
             if problem is not None:
                 run.results.skip([task.name for task in wave], problem)
                 continue
-            problem = self._run_wave(wave, postponed.keys())
+            problem = self._run_wave(wave, guarded, size, postponed.keys())
             if wave[0].name in reinstalled and any(map(_is_etcd, others.values())):
                 # The plan could not allow the other members to restart while this one was missing.
                 problem = problem or f"{wave[0].name} had to join etcd again first"
@@ -209,16 +206,15 @@ class ClusterUpdate:
         # A worker's failure does not stop these, because an object may be what it lacks.
         run.run_tasks(run.results.without_failed(postponed), lambda task: "updating the cluster's objects")
 
-    def _run_wave(self, wave: Sequence[Task], postponed: Set[str]) -> str | None:
+    def _run_wave(
+        self, wave: Sequence[Task], at_risk: Set[str], size: int | None, postponed: Set[str]
+    ) -> str | None:
         """Change these machines, in batches if pods are at risk. Return the reason to skip the others."""
-        run = self._run
-        is_repair = self._cluster.moved or any(map(_is_broken, self._changes.values()))
-        guarded = {task.name: task for task in wave if task.disrupts_pods and not (is_repair or task.is_down)}
-        guarded |= {t.name: t for t in wave if t.needs_drain and not (t.is_down or _is_broken(t))}
+        run, guarded = self._run, {task.name: task for task in wave if task.name in at_risk}
         at_once = {t.name: drained_changes.without_drain(t) for t in wave if t.name not in guarded}
         run.run_tasks(at_once, _stage, last=at_once.keys() - postponed)
         try:
-            for batch in run.disruptions.split([*guarded.values()]):
+            for batch in run.disruptions.split([*guarded.values()], size):
                 _stop_at_failure(run, wave)
                 run.disruptions.before(batch)
                 self._change_together(batch, postponed)
@@ -364,15 +360,29 @@ def expecting_new_members(tasks: dict[str, Task]) -> dict[str, Task]:
     return {name: dataclasses.replace(task, etcd_is_later=True) for name, task in tasks.items()}
 
 
+def find_guarded(run: FleetRun, cluster: Cluster, changes: Collection[Task]) -> dict[str, Task]:
+    """Return the changes that wait for workloads and health checks.
+
+    While a server is repaired, only drains do, and the intact machines whose pools have rules.
+    """
+    is_repair = any(map(_is_broken, changes))
+
+    def waits(task: Task) -> bool:
+        return not cluster.moved and (not is_repair or run.disruptions.has_rules(task))
+
+    intact = (task for task in changes if not (task.is_down or _is_broken(task)))
+    return {task.name: task for task in intact if task.needs_drain or (task.disrupts_pods and waits(task))}
+
+
 def _waves(
     cluster: Cluster,
     changes: Mapping[str, Task],
     new_members: Mapping[str, Task],
     reinstalled: Container[str],
-    is_unfinished: Callable[[str], bool],
+    disruptions: Disruptions,
     emptied: Mapping[str, bool],
 ) -> Iterator[list[Task]]:
-    """Return groups of tasks that run in parallel. Only workers change together, after a first one.
+    """Return groups of tasks that run in parallel. Only workers change together, after the canaries.
 
     Servers that are down come first, and those without data after them: etcd accepts a new member only while
     all others run. `emptied` says which of these have stopped, because the others are still needed for the
@@ -391,14 +401,14 @@ def _waves(
     )
     balancers = [task for task in tasks if task.machine.role == "load_balancer"]
     workers = [task for task in tasks if task.machine.role == "worker"]
-    workers.sort(key=lambda task: not (task.repairs_node or is_unfinished(task.on)))
+    workers.sort(key=lambda task: not (task.repairs_node or disruptions.guard.is_unfinished(task.on)))
     waves = (
         *([task] for task in down),
         [task for task in new_members.values() if task.name in reinstalled],
         *([task] for task in tasks if _is_etcd(task)),
         [task for task in new_members.values() if task.name not in reinstalled],
         *([task] for task in (*planes, *balancers)),
-        *worker_batches(workers),
+        *disruptions.waves(workers),
     )
     return (wave for wave in waves if wave)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 
+from kubeboot.actions.workloads import pool_checks
 from kubeboot.artifacts.api import Catalog
 from kubeboot.config import versions
 from kubeboot.engine.events import Emit
@@ -71,7 +72,8 @@ class UpgradePlan:
     @property
     def is_refused(self) -> bool:
         """Whether a finding would stop the run before its first change."""
-        return not self.has_begun and any(finding.level == "error" for finding in self.findings)
+        errors = {finding.name for finding in self.findings if finding.level == "error"}
+        return pool_checks.MISSING in errors if self.has_begun else bool(errors)
 
     @property
     def has_changes(self) -> bool:
@@ -110,6 +112,8 @@ def examine(run: FleetRun, upgrade: begin.NextUpgrade, options: UpgradeOptions) 
     replaced = {each.component for each in changes if set(each.running) != {each.target}}
     if replaced & {"kube-apiserver", "etcd"} or _has_other_minor(cluster.api, target):
         findings += tuple(outages.find(run, tasks, f"changes to {target}"))
+    stages_of_run = ClusterUpgrade(run, tasks, upgrade, options)
+    findings += run.disruptions.preview_checks(stages_of_run.find_disrupted())
     records = kubelet_stops.list_upgrades(record, upgrade.later)
     stages = _list_stages(run, tasks, records, options)
     return UpgradePlan(
@@ -123,7 +127,7 @@ def examine(run: FleetRun, upgrade: begin.NextUpgrade, options: UpgradeOptions) 
         tuple(each.target for each in records if each.defers_kubelets),
         is_rollback=record.aborted,
         has_begun=cluster.facts.upgrade is not None and not cluster.facts.upgrade.finished,
-        drained=ClusterUpgrade(run, tasks, upgrade, options).list_drained(target),
+        drained=stages_of_run.list_drained(target),
     )
 
 

@@ -105,11 +105,18 @@ class ClusterUpgrade(StagedRun):
 
     def check(self) -> None:
         """Raise PreflightFailed for everything that would stop the upgrade half-way."""
+        self._run.disruptions.require_checks(self.find_disrupted())
         if self._has_begun():
             self.warn_of_edits()
         else:
             tasks = self._tasks.values()
             checks.require_ready(self._run, self._cluster, tasks, self._upgrade, self._options)
+
+    def find_disrupted(self) -> list[Task]:
+        """Return the machines with a pool's health check whose kubelets do not have the last version yet."""
+        version = (self._record.destination, *self._upgrade.later)[-1]
+        checked = (t for t in self._tasks.values() if self._run.disruptions.guard.checks.of_pools(t.name))
+        return [task for task in checked if task.machine.host.kubelet_version() != version]
 
     def _has_begun(self) -> bool:
         """Return whether the upgrade is recorded. After that, failed checks no longer stop it."""
@@ -257,6 +264,8 @@ class ClusterUpgrade(StagedRun):
                 if dedicated
                 else plans.plan_etcd(task.plan, node_of(task), self._port)
             )
+            if dedicated and self._run.disruptions.has_rules(task) and _has_changes(task, plan):
+                self._run.disruptions.check([task])
             self._run_when_healthy(task, plan, f"replacing etcd for {version}")
 
     def begin_next_minor(self) -> None:
