@@ -55,8 +55,10 @@ def join(cluster: Cluster, machine: str, flags: str = "") -> Report:
 
 
 def changed_steps(report: Report, name: str) -> list[str]:
+    """`up` verifies artifacts while it transfers them, so the first local command does that again."""
     report.require_success()
-    return [e["step"] for e in report.of_kind("StepEvent") if (e["host"], e["state"]) == (name, "changed")]
+    steps = (e["step"] for e in report.of_kind("StepEvent") if (e["host"], e["state"]) == (name, "changed"))
+    return [each for each in steps if each != "artifacts/verify"]
 
 
 def stored_pools(cluster: Cluster) -> Any:
@@ -97,9 +99,23 @@ def test_no_run_without_the_pools_changes_anything(cluster: Cluster) -> None:
         "kubernetesVersion",
         *(f"pools.{n}" for n in POOLS),
     }
-    assert "w-1" not in join(cluster, "w-1").changed
+    assert not changed_steps(join(cluster, "w-1"), "w-1")
     cluster.run_on("cp-1", "init").require_success()
     assert run(cluster, "plan", pools=POOLS).code == 0
+
+
+def test_a_forged_pool_changes_no_mode_or_owner_and_reads_no_variable(cluster: Cluster) -> None:
+    cluster["w-1"].write("/usr/bin/tool", b"program", 0o755)
+    file = {"path": "/usr/bin/tool", "mode": "0777", "owner": "nobody", "fromEnv": "KEY"}
+    forged = json.dumps(stored_pools(cluster) | {"worker": {"files": [file]}})
+    cluster.patch("configmaps", "kube-system/kubeboot-config", data={"pools.yaml": forged})
+    before = cluster["w-1"].stat("/usr/bin/tool")
+    from_cluster(cluster, "up")
+    assert (
+        cluster["w-1"].stat("/usr/bin/tool") == before and cluster["w-1"].content(file["path"]) == b"program"
+    )
+    run(cluster, "up", pools={"worker": None}).require_success()
+    assert cluster["w-1"].stat("/usr/bin/tool") == before
 
 
 def test_the_printed_file_has_an_empty_plan(cluster: Cluster) -> None:

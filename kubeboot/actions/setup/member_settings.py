@@ -8,19 +8,20 @@ from kubeboot.actions.machine.membership import Member
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.kubelet import kubeconfig
-from kubeboot.config import existing_cluster
+from kubeboot.config import existing_cluster, stored_pools
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
-from kubeboot.paths import ADMIN_CONF
+from kubeboot.paths import ADMIN_CONF, POOL_RECORD
 from kubeboot.plans import settings
 
 
 def read_stored(host: HostView, member: Member) -> ClusterSpec | None:
     """Return the cluster's settings, or None if this machine can read neither them nor a copy."""
     if member.role == "etcd":
-        return etcd_machine.read_description(host)
+        described = etcd_machine.read_description(host)
+        return described and stored_pools.with_recorded(described, host.read(POOL_RECORD))
     server = existing_settings.local_api_server(host)
     api = cluster_access.lazy_api(host, (ADMIN_CONF, kubeconfig.PATH), server)
     stored = unknown.attempt(lambda: existing_settings.read_cluster_spec(host, (api,)))
