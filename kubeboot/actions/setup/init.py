@@ -111,7 +111,7 @@ def _examine(host: LocalView, facts: Facts) -> tuple[Verdict, Api | None]:
 
 
 def _with_rendering(options: InitOptions, wanted: Settings, ready: Api | None, emit: Emit) -> Settings:
-    taints = [key for key, _, _ in wanted.node.taints]
+    taints = [key for key, _, _ in wanted.node.all_taints]
     spec = rendering.with_rendering(wanted.spec, emit, dry_run=options.dry_run, api=ready, taints=taints)
     return dataclasses.replace(wanted, spec=spec)
 

@@ -235,7 +235,7 @@ def _read_machine(
     has_node = existing is not None and any(peer.name == existing.name for peer in surroundings.peers)
     is_running = has_node or (member is not None and member.role == "load_balancer")
     machine = settings.Machine(facts, options.role, existing, host.route_source(options.host), is_running)
-    spec, node = settings.resolve_machine(spec, machine)
+    spec, node = settings.resolve_machine(spec, dataclasses.replace(machine, own=options.spec.node))
     if options.role != "load_balancer":
         kube_cluster.require_free_name(api, node.name, facts.machine_id)
     return _Machine(options, spec, node, host, facts, cluster, surroundings, api)

@@ -16,6 +16,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.node.data_locations import KeepDataLocations
 from kubeboot.components.optional_addons.enabled_addons import RequireImages
 from kubeboot.config.node import NODE_ROLES
+from kubeboot.config import pools, stored_pools
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
@@ -107,7 +108,10 @@ def find_problems(
     place = find_snapshot_place(run, cluster, tasks, upgrade.etcd.get(changes[-1].target))
     kubelets = "" if record.kubelet_source and correction.is_under_way else _kubelet_config(cluster)
     by_machine = run.results.on_each(
-        {task.name: _MachineChecks(task, spec, changes, correction, place, kubelets) for task in tasks},
+        {
+            task.name: _MachineChecks(task, spec, changes, correction, place, kubelets, cluster.facts.spec)
+            for task in tasks
+        },
         _MachineChecks.run,
     )
     found = (
@@ -201,6 +205,8 @@ class _MachineChecks:
     """Where the etcd snapshot will be saved."""
     kubelets: str
     """The configuration that all kubelets currently share."""
+    stored: ClusterSpec
+    """The cluster's settings before this run."""
 
     def run(self) -> tuple[Finding, ...]:
         """Return all findings, with the machine's name."""
@@ -276,7 +282,11 @@ class _MachineChecks:
         try:
             found = render.load_untrusted(data.decode(errors="replace"))
             shared = kubelet_service.patched_config(self.kubelets, patches)
-            expected = render.load(kubelet_service.pooled_config(shared, self.spec, node))
+            applied = self.stored.placed(
+                stored_pools.parse_record(self.task.machine.facts.pool_record).placement
+            )
+            node = dataclasses.replace(node, pools=pools.resolve(applied, node.role))
+            expected = render.load(kubelet_service.pooled_config(shared, applied, node))
             fields = changed_fields(expected, found)
         except (ValueError, TypeError):
             return  # damaged: the kubelet does not run with it either
