@@ -15,8 +15,8 @@ from kubeboot.components.control_plane.static_pod import EnsureStaticPod, Static
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.node.data_locations import KeepDataLocations
 from kubeboot.components.optional_addons.enabled_addons import RequireImages
-from kubeboot.config.node import NODE_ROLES
 from kubeboot.config import pools, stored_pools
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
