@@ -14,7 +14,7 @@ from kubeboot.components.cluster import complete_record, identity
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.components.optional_addons import consent
-from kubeboot.config import etcd_access, existing_cluster
+from kubeboot.config import etcd_access, existing_cluster, pool_marks
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.engine.plan import Plan
@@ -368,9 +368,15 @@ def _read_node(machine: ConnectedMachine, cluster: Cluster | None) -> settings.E
     if found is None or cluster.facts.adoption is None:
         return found
     # kubeadm keeps no record of a Node's taints on its machine
-    fields = ({"key": key, "value": value, "effect": effect} for key, value, effect in node.taints)
-    taints = tuple(map(Taint.model_validate, fields))
-    options = (found.options or NodeOptions()).model_copy(update={"taints": taints})
+    options = found.options or NodeOptions()
+    marks = {
+        name: value for name, value in pool_marks.join({}, node.taints).items() if name not in found.pooled
+    }
+    marks |= {name: value for name, value in pool_marks.of(options).items() if name in found.pooled}
+    fields = (
+        {"key": key, "value": value, "effect": effect} for key, value, effect in pool_marks.taints(marks)
+    )
+    options = options.model_copy(update={"taints": tuple(map(Taint.model_validate, fields))})
     return dataclasses.replace(found, options=options)
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import pool_marks
-from tests.fakes.datacentre.clusters import NEW, Cluster, Report, at, created, kill
+from tests.fakes.datacentre.clusters import NEW, Cluster, Report, at, by_kubeadm, created, kill
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -161,6 +161,14 @@ def test_a_pools_cpu_manager_drains_only_its_nodes() -> None:
     static = {"gpu": {"kubelet": {"cpuManagerPolicy": "static", "kubeReserved": {"cpu": "200m"}}}}
     assert up(cluster, hosts, pools=static).drained == ["w-1"]
     assert up(cluster, {}, pools=static).drained == ["w-1"]
+
+
+def test_an_adoption_applies_the_pools() -> None:
+    cluster, hosts = by_kubeadm("cp-1 w-1"), {"w-1": IN_GPU}
+    pools = {"gpu": GPU["gpu"] | {"kubelet": {"maxPods": 50}}}
+    run(cluster, "adopt --yes", hosts, pools=pools).require_success()
+    assert marks(cluster, "w-1") == OF_GPU and cluster["w-1"].programs["kubelet"].config["maxPods"] == 50
+    run(cluster, "plan", hosts, pools=pools).require_success()
 
 
 def test_an_upgrade_and_doctor_know_the_pools_settings() -> None:
