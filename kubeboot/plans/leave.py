@@ -29,7 +29,7 @@ from kubeboot.kube.records import load_balancers
 from kubeboot.preflight import replacements
 from kubeboot.preflight.checks import with_level
 from kubeboot.quoting import arg
-from kubeboot.steps import undo
+from kubeboot.steps import pool_files, undo
 
 LOCAL_VOLUMES = "remove/local-volumes"
 _REMOVAL_GUARDS = (LOCAL_VOLUMES, "remove/workloads", "remove/volumes", "remove/clients", "remove/etcd")
@@ -364,6 +364,16 @@ def plan_reset(
     # Without a journal, nothing that runs here is managed by kubeboot.
     clean_up = _clean_up(host, scope, force_unmount) if scope.undo_list else ()
     undo_changes = undo.undo_steps(host, undo_list, frozenset({step.id for step in clean_up[-1:]}))
+    if scope.readers:
+        undo_changes += (
+            pool_files.RestartAfterReset(
+                id="undo/readers",
+                title="Restart the services of the pools' files",
+                on=host,
+                after=frozenset({"undo/"}),
+                readers=scope.readers,
+            ),
+        )
     remove_journal = cleanup.EnsureAbsent(
         id="reset/journal",
         title="Remove the journal",

@@ -17,7 +17,7 @@ from kubeboot.components.etcd import etcd_version, snapshots, stacked_etcd, upgr
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.components.kubelet import checkpoint_change, version_change
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.components.node import drain
+from kubeboot.components.node import drain, pool_steps
 from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
 from kubeboot.components.workloads.turns import Turn
 from kubeboot.config.node import NodeSettings
@@ -52,6 +52,11 @@ def plan_preparation(plan: Plan, node: NodeSettings, source: Source, also: Conta
         cost=5.0,
     )
     return _upgrade(kept, (*kept.steps, stage))
+
+
+def without_pool_software(plan: Plan) -> Plan:
+    """Leave a pool's packages and services to `up`."""
+    return plan.only(lambda step: not step.id.startswith((pool_steps.PACKAGES, pool_steps.SERVICE)))
 
 
 def plan_clients(plan: Plan) -> Plan:

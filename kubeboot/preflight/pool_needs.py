@@ -5,6 +5,7 @@ Something that a package, a file or a playbook of the same run may provide is le
 
 from __future__ import annotations
 
+import dataclasses
 import posixpath
 import re
 from collections.abc import Iterable
@@ -36,7 +37,8 @@ def _may_get_more(context: PreflightContext) -> bool:
 def pool_packages(context: PreflightContext) -> Iterable[Finding]:
     for name in _missing_packages(context):
         message = f"the package {name}, which this machine's pools list, is not installed"
-        yield packages.missing(context, Requirement(name, "package"), f"Package-{name}", message)
+        finding = packages.missing(context, Requirement(name, "package"), f"Package-{name}", message)
+        yield dataclasses.replace(finding, can_be_ignored=False)
 
 
 @on_member("same")

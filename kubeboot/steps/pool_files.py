@@ -11,7 +11,7 @@ import dataclasses
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
 from kubeboot import malformed
 from kubeboot.engine import journal
@@ -239,12 +239,34 @@ class RestartReaders(Step):
                 except CommandFailed as error:
                     error.output = host.journal_tail(unit) or error.output
                     error.hint = f"see `journalctl -u {arg(unit)}`, correct its files, and run `kubeboot up`"
+                    if not self.unit:
+                        error.hint += f"; to leave it stopped, first run `systemctl reset-failed {arg(unit)}`"
                     raise
             host.remove(f"{_MARKERS}/{unit}")
 
 
 def _is_due(host: HostView, unit: str) -> bool:
-    state = host.unit(unit).active
-    return (
-        host.read(f"{_MARKERS}/{unit}") == _process(host, unit) if state == "active" else state != "inactive"
-    )
+    """A unit whose own file has been removed cannot restart."""
+    state = host.unit(unit)
+    if not state.loaded or state.active == "inactive":
+        return False
+    return state.active != "active" or host.read(f"{_MARKERS}/{unit}") == _process(host, unit)
+
+
+class RestartAfterReset(Step):
+    """Restarts the running units whose files a reset has restored. One that then fails is reported once."""
+
+    readers: tuple[str, ...]
+    converges: ClassVar[bool] = False
+
+    def _running(self, host: HostView) -> list[str]:
+        return [name for name in self.readers if (unit := host.unit(name)).loaded and unit.active == "active"]
+
+    def check(self, view: View, values: Values) -> Check:
+        names = ", ".join(self._running(view.host))
+        return Drift(f"restart {names}", "change", impact=Impact.RESTART) if names else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.daemon_reload()
+        for name in self._running(target.host):
+            units.restart(target.host, name)

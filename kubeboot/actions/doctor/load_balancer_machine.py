@@ -8,11 +8,17 @@ from collections.abc import Callable, Iterable
 from kubeboot import errors, read_only, unknown
 from kubeboot.actions.doctor import cluster_checks, drift, mixed_clusters, network, probes
 from kubeboot.actions.doctor.context import RERUN_COMMANDS
+from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
+from kubeboot.components.node import pool_steps
+from kubeboot.config import pools, stored_pools
+from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, LoadBalancer
+from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients import client, kubeconfig
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects import cluster
 from kubeboot.pki import addresses
@@ -86,7 +92,14 @@ def _current(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding
 
 
 def _files(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:
-    return drift.by_journal(host, _RERUN)
+    """The machine cannot read the cluster's pools, so it is compared with its own record of them."""
+    yield from drift.by_journal(host, _RERUN)
+    if text := host.facts().pool_record:
+        record = stored_pools.parse_record(text)
+        own = pools.resolve(ClusterSpec(pools=dict(record.pools)).placed(record.placement), "load_balancer")
+        node = NodeSettings(host.name, "", "load_balancer", pools=own, cpus=host.facts().cpus)
+        plan = Plan("join", node.name, pool_steps.steps(node), {node.name: node.role})
+        yield from drift.by_plan(lambda: (plan, ClusterAccess()), node.name, host, NoApi(), _RERUN)
 
 
 CHECKS: tuple[Callable[[HostView, ClusterSpec, Client], Iterable[Finding]], ...] = (

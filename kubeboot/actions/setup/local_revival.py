@@ -23,7 +23,7 @@ from kubeboot.host.model import Facts
 from kubeboot.kube.clients import http
 from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.plans import init
-from kubeboot.plans.revival import with_stored_settings
+from kubeboot.plans.revival import for_preflight, with_stored_settings
 from kubeboot.preflight.declared_files import NO_SOURCE
 
 
@@ -44,7 +44,8 @@ def revive(
     unchanged = dataclasses.replace(options, spec=with_stored_settings(options.spec))
     stored = init_settings.resolve(unchanged, host, facts, None, emit)
     lenient = dataclasses.replace(options, ignore_preflight=options.ignore_preflight | {NO_SOURCE})
-    installation = init_settings.run_preflight(lenient, wanted, host, facts, emit)
+    checked = dataclasses.replace(wanted, node=for_preflight(wanted.node))
+    installation = init_settings.run_preflight(lenient, checked, host, facts, emit)
     source = artifact_source.select(wanted.spec, facts.arch, emit, dry=options.dry_run)
     (own,) = verdict.evidence.read
     keys = verdict.keys.copies.get(own.name, {})

@@ -12,7 +12,7 @@ from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.kubelet import checkpoint_change, kubelet_service
 from kubeboot.components.node import pool_record
 from kubeboot.components.node.pool_steps import PACKAGES
-from kubeboot.components.node.pool_undo import FILE
+from kubeboot.components.node.pool_undo import FILE, MODULE, SYSCTL
 from kubeboot.components.runtime.containerd import SERVICE
 from kubeboot.config import containerd, cri, syntax
 from kubeboot.config.node import NodeSettings
@@ -22,6 +22,8 @@ from kubeboot.steps import files
 from kubeboot.steps.pool_files import SYSTEMD, Entry, KeptFile, PoolFile, RecordFiles, RestartReaders
 
 _RECORD, _RELOAD, _RESTART = "pool/files", "pool/reload", "pool/restart/"
+_FOR_MODULES = f"{FILE}etc/modprobe.d/"
+"""These files precede the modules, which read their options only when they are loaded."""
 _SERVICES = {containerd.UNIT: SERVICE, kubelet_service.UNIT: kubelet_service.SERVICE}
 DISRUPTING = tuple(_RESTART + unit for unit in (kubelet_service.UNIT, *cri.UNITS))
 """The steps that restart the kubelet or a container runtime."""
@@ -108,7 +110,9 @@ def _file_step(file: MachineFile, node: NodeSettings) -> Step:
         "id": _id(file.path),
         "title": f"Write {file.path}",
         "on": node.name,
-        "requires": frozenset({_RECORD, PACKAGES}),
+        "requires": frozenset(
+            {_RECORD, PACKAGES, *(() if _id(file.path).startswith(_FOR_MODULES) else (MODULE, SYSCTL))}
+        ),
         "semaphores": frozenset({Semaphore("host", _RECORD)}),
         "path": file.path,
         "mode": file.permissions,
@@ -140,6 +144,8 @@ def in_order(plan: Sequence[Step], *, is_running: bool) -> Sequence[Step]:
         is_first_start = step.id == SERVICE and not is_running
         if is_first_start or step.id.startswith(_READERS) or isinstance(step, EnsureStaticPod):
             yield _RELOAD
+        if step.id.startswith(MODULE):
+            yield _FOR_MODULES
         if step.id in services:
             yield services[step.id]
         if isinstance(step, pool_record.RemoveRecord):

@@ -48,7 +48,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 def _record_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the step that writes or removes the file, if the machine needs or has one."""
     own = {name: spec.pools[name] for name in node.pools.names if name in spec.pools}
-    copied = {"control_plane": spec.pools, "etcd": own}.get(node.role, {})
+    copied = {"control_plane": spec.pools, "etcd": own, "load_balancer": own}.get(node.role, {})
     paths = tuple(file.path for file in node.pools.files)
     placement = pools.as_recorded(dataclasses.replace(spec.placement, kept=paths), node.role)
     has_undo = node.pools.sysctls or node.pools.modules  # Only a record shows that the pools are known.

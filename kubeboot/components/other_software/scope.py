@@ -8,11 +8,12 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot.components.node import first_boot
+from kubeboot.components.node import first_boot, pool_undo
 from kubeboot.components.other_software import networks, packages, runtime
 from kubeboot.components.other_software.claims import UndoList, narrow
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
+from kubeboot.steps import pool_files
 
 
 @dataclasses.dataclass(frozen=True)
@@ -29,6 +30,8 @@ class ResetScope:
     declined_files: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The packages' versions of files that kubeboot created first, by their destination path."""
     user_data_undos: UndoList = ()
+    readers: tuple[str, ...] = ()
+    """The units that restart because they have read a file of the machine's pools."""
 
 
 def read(host: HostView) -> ResetScope:
@@ -62,5 +65,14 @@ def read(host: HostView) -> ResetScope:
         keeps_slice=bool(slice_claims),
         shares_cni_plugins=bool(cni_networks),
         declined_files=declined,
+        readers=_find_readers(host, undo_list),
         user_data_undos=first_boot.read_undos(host),
     )
+
+
+def _find_readers(host: HostView, undo_list: UndoList) -> tuple[str, ...]:
+    changed = {
+        f"/{step.removeprefix(pool_undo.FILE)}" for step, _ in undo_list if step.startswith(pool_undo.FILE)
+    }
+    record = pool_files.read_record(host) if changed else {}
+    return tuple(sorted({unit for path in changed & record.keys() for unit in record[path].units}))

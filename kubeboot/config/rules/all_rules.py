@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from kubeboot.config import syntax, versions
 from kubeboot.config.problems import Problem, quote_value
-from kubeboot.config.rules import cilium, files
+from kubeboot.config.rules import cilium, files, pool_system
 from kubeboot.config.rules.addons import ADDON_RULES
 from kubeboot.config.rules.artifacts import ARTIFACT_RULES
 from kubeboot.config.rules.control_plane import CONTROL_PLANE_RULES, FLAG_RULES
@@ -121,5 +121,6 @@ _RULES: tuple[Rule, ...] = (
     *LOAD_BALANCER_RULES,
     *ADDON_RULES,
     cilium.check,
+    pool_system.check,
     files.check,
 )

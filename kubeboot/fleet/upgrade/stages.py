@@ -55,6 +55,11 @@ class ClusterUpgrade(StagedRun):
     def __init__(
         self, run: FleetRun, tasks: Mapping[str, Task], upgrade: NextUpgrade, options: UpgradeOptions
     ) -> None:
+        if upgrade.record.aborted:  # A rollback may be the repair, and does not depend on other software.
+            tasks = {
+                name: dataclasses.replace(task, plan=plans.without_pool_software(task.plan))
+                for name, task in tasks.items()
+            }
         super().__init__(run, tasks, upgrade.record.destination)
         self._upgrade, self._record, self._options = upgrade, upgrade.record, options
         self._stale_proxies = waiting.Deadline(0.0)
