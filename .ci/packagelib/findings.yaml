@@ -62,6 +62,8 @@
       Symlink-…: The kubelet's or containerd's directory is a symbolic link instead of a mount.
     Your settings:
       ConfiguredPath-…: This [configured path](preflight.md#paths-in-the-configuration) is missing, has the wrong type, or is not mounted into its container.
+      FileSource: A file of the machine's [pools](pools.md) does not exist, and this run lacks its content.
+      ContainerdDropIn: The machine's runtime would not read a pool's file in `conf.d`, or no pod would start with it.
       SnapshotCredentials: The file with the S3 credentials for etcd snapshots does not exist.
       ListenAddress: A flag in `extraArgs` makes a component listen on an address that this machine lacks.
       EditedManifest: A static pod's manifest has a manual edit, which `up` and `init` overwrite.

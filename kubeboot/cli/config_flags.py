@@ -38,7 +38,7 @@ def load_config(
     `inventory` holds the settings of an inventory, which override only the file in /etc.
     """
     from kubeboot.cli import unasked_files
-    from kubeboot.config import loader
+    from kubeboot.config import file_sources, loader
     from kubeboot.config.kubeadm import combine
 
     runtime = current_runtime(ctx)
@@ -55,6 +55,8 @@ def load_config(
         read=reader(ctx),
     )
     loaded = loader.load(sources, purpose)
+    for secret in file_sources.secrets(loaded.spec):
+        runtime.redactor.add_secret(secret)
     if loaded.problems:
         return loaded
     for warning in loaded.warnings:

@@ -14,9 +14,11 @@ from kubeboot.config.spec import ClusterSpec, MachineFile, MachineSettings
 
 MAX_BYTES = 1 << 20
 _S = TypeVar("_S", bound=MachineSettings)
-_ASSIGNMENT = re.compile(r"""([\w.-]+)["']?\s*[=:]\s*["']?([^\s"']+)""")
+_ASSIGNMENT = re.compile(r"""(?<![\w.-])([\w.-]+)["']?\s*[=:]\s*["']?([^\s"']+)""")
 _TOKEN = re.compile(r"(?<![\w+/.-])(?=[\w+/-]*\d)(?=[\w+/-]*[A-Za-z])\w[\w+/-]{15,}")
 _LONG_LINE = 12
+_QUOTED_BYTES = 16 << 10
+"""Every message is searched for each part, so the rest of a large file is left out."""
 
 
 def declared(spec: ClusterSpec) -> Iterator[tuple[FieldPath, MachineSettings]]:
@@ -71,7 +73,7 @@ def secrets(spec: ClusterSpec) -> Iterator[str]:
 
 def quotable(data: bytes) -> Iterator[str]:
     """Yield the parts of a secret that a program's log may quote. Short lines would match other text too."""
-    text = "" if b"\0" in data else data.decode(errors="replace")
+    text = "" if b"\0" in data else data[:_QUOTED_BYTES].decode(errors="replace")
     lines = [line.strip() for line in text.strip().splitlines()]
     yield from (
         each for each in lines if len(lines) == 1 or (len(each) >= _LONG_LINE and each[:5] != "-----")

@@ -19,12 +19,16 @@ NO_SOURCE = "FileSource"
 
 @on_member("same")
 def sources(context: PreflightContext) -> Iterable[Finding]:
-    """Refuse a file that neither the machine nor this run has. In `doctor`, the file's step reports it."""
+    """Refuse a file that neither the machine nor this run has."""
     unknown = {file.path: file for file in context.node.pools.files if file.data is None}
-    for path, stat in context.stats(() if context.is_diagnosis else unknown).items():
+    for path, stat in context.stats(unknown).items():
         if stat is None and path not in context.new_files:
-            why, hint = declared_files.explain_missing(unknown[path])
-            yield Finding(NO_SOURCE, f"{path} does not exist, and cannot be written: {why}", hint)
+            yield without_source(unknown[path], "this machine")
+
+
+def without_source(file: MachineFile, machines: str) -> Finding:
+    why, hint = declared_files.explain_missing(file)
+    return Finding(NO_SOURCE, f"{file.path} does not exist on {machines}, and {why}", hint)
 
 
 @on_member("same")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from kubeboot.config.spec import Etcd, ObjectStore, Snapshots
+from kubeboot.config.spec import Etcd, MachineFile, MachineSettings, ObjectStore, Placement, Snapshots
 from tests.preflight.seeds import (
     KERNEL,
     UNITS,
     Fault,
+    Seed,
+    Stage,
     all_of,
     facts,
     host,
@@ -19,6 +21,29 @@ from tests.preflight.seeds import (
 
 _NO_MODULES = host(lambda h: h.files.pop(f"/lib/modules/{KERNEL}/modules.dep"))
 
+
+def declared(**fields: str) -> Seed:
+    def seed(stage: Stage) -> None:
+        own = MachineSettings(files=(MachineFile.model_validate(fields),))
+        stage.spec = stage.spec.placed(Placement(is_listed=True, own=own))
+
+    return seed
+
+
+_DROP_IN = declared(path="/etc/containerd/conf.d/a.toml", content="version = 3")
+_IMPORTS = put("/etc/containerd/config.toml", "imports = ['conf.d/*.toml']")
+
+
+def declared(**fields: str) -> Seed:
+    def seed(stage: Stage) -> None:
+        own = MachineSettings(files=(MachineFile.model_validate(fields),))
+        stage.spec = stage.spec.placed(Placement(is_listed=True, own=own))
+
+    return seed
+
+
+_DROP_IN = declared(path="/etc/containerd/conf.d/a.toml", content="version = 3")
+_IMPORTS = put("/etc/containerd/config.toml", "imports = ['conf.d/*.toml']")
 
 FAULTS = (
     # the machine
@@ -227,6 +252,36 @@ FAULTS = (
         "error",
         "the file that etcd.snapshots.s3 names",
         spec(etcd=Etcd(snapshots=Snapshots(s3=ObjectStore(endpoint="https://s3.invalid", bucket="etcd")))),
+    ),
+    Fault("-", "FileSource", "error", "stat", declared(path="/etc/key", fromEnv="KEY")),
+    Fault(
+        "-",
+        "ContainerdDropIn",
+        "error",
+        "config.toml",
+        all_of(_DROP_IN, facts(kept_containerd="config.toml")),
+    ),
+    Fault(
+        "-",
+        "ContainerdDropIn",
+        "warning",
+        "the same",
+        all_of(_DROP_IN, _IMPORTS, facts(kept_containerd="v1.37.0")),
+    ),
+    Fault("-", "FileSource", "error", "stat", declared(path="/etc/key", fromEnv="KEY")),
+    Fault(
+        "-",
+        "ContainerdDropIn",
+        "error",
+        "config.toml",
+        all_of(_DROP_IN, facts(kept_containerd="config.toml")),
+    ),
+    Fault(
+        "-",
+        "ContainerdDropIn",
+        "warning",
+        "the same",
+        all_of(_DROP_IN, _IMPORTS, facts(kept_containerd="v1.37.0")),
     ),
     Fault("41", "NoExec-opt-cni-bin", "error", "mount table", mount("/opt", "noexec")),
     Fault("49", "ReadOnly-opt", "error", "mount table", mount("/opt", "ro")),

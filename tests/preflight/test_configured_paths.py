@@ -28,6 +28,7 @@ NOT_ON_MACHINES = re.compile(
     r"artifacts\..*|(hosts\.)?ssh\.keyFile"  # read where kubeboot runs
     r"|etcd\.dataDir|etcd\.snapshots\.directory|audit\.log\.path"
     r"|kubelet\.(podLogs|volumePlugin)Dir"  # created
+    r"|hosts\.files\.(path|fromFile)"  # written, from where kubeboot runs
     r"|kubelet\.staticPodPath"  # cannot be changed
     r"|profile|dns\..*orefile|.*\.mountPath"  # not paths on a machine
 )

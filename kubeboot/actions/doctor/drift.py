@@ -9,6 +9,7 @@ from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run
 from kubeboot.components.control_plane import serving_certificate
 from kubeboot.components.etcd import data
 from kubeboot.components.network import coredns_resolver, pod_addresses
+from kubeboot.components.node import pool_undo
 from kubeboot.components.runtime import containerd, crictl
 from kubeboot.components.runtime.external_runtime.images import RUNTIME
 from kubeboot.engine import journal
@@ -56,7 +57,8 @@ def by_plan(
         yield Finding("Drift", f"drift cannot be checked: {error.message}", hint, level)
         yield from by_journal(host, rerun)
     for each in (event for event in events if isinstance(event, Decision)):
-        yield Finding(f"Unprotected-{each.step}", each.message, each.hint)
+        if not each.step.startswith(pool_undo.FILE):  # Preflight reports a missing file.
+            yield Finding(f"Unprotected-{each.step}", each.message, each.hint)
     steps = (event for event in events if isinstance(event, StepFinished) and event.state != "ok")
     unread = None
     for step in (step for step in steps if not step.step.startswith(_IGNORED_STEPS)):

@@ -5,7 +5,8 @@ from __future__ import annotations
 import fnmatch
 import posixpath
 
-from kubeboot.config import containerd
+from kubeboot.config import containerd, reserved_paths
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.quoting import arg
 
@@ -74,6 +75,8 @@ def advice(subject: str, addon: str = "") -> str:
     for pattern, place in (*_SETTINGS_FILES, *_OTHERS):
         if fnmatch.fnmatchcase(subject, pattern):
             return f"to keep such a change, {place.format(directory=directory, name=arg(name))}"
+    if subject.startswith("/") and not reserved_paths.find(ClusterSpec(), subject):
+        return "to keep such a change, make it in the `files` of the pool or host"
     return "kubeboot has no setting for such a change"
 
 

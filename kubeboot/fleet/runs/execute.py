@@ -14,12 +14,12 @@ from kubeboot.actions.machine.run_plan import dry_run_in_batches, publish_progre
 from kubeboot.actions.workloads import pool_checks
 from kubeboot.engine import failpoints, journal
 from kubeboot.engine.events import (
-    Decision,
     Emit,
     Event,
     HostFinished,
     HostStage,
     HostState,
+    Notice,
     StepFinished,
 )
 from kubeboot.engine.scheduler import HostContext, Outcome, run
@@ -45,7 +45,8 @@ class Preview:
     steps: tuple[StepFinished, ...]
     refusal: errors.PreflightFailed | None = None
     """The reason why the task may not run."""
-    decisions: tuple[Decision, ...] = ()
+    decisions: tuple[Notice, ...] = ()
+    """What the steps leave to the user, and what they could not compare."""
 
     @property
     def clean(self) -> bool:
@@ -95,7 +96,7 @@ def preview(task: Task, answers: ClusterReadCache) -> Preview:
     with task.machine.keep_connected():
         dry_run_in_batches(task.plan, task.on, view, task.access.api or task.api, events.append, answers)
     steps = tuple(event for event in events if isinstance(event, StepFinished))
-    return Preview(task, steps, decisions=tuple(event for event in events if isinstance(event, Decision)))
+    return Preview(task, steps, decisions=tuple(event for event in events if isinstance(event, Notice)))
 
 
 def preview_alone(task: Task) -> Preview:

@@ -34,6 +34,7 @@ from kubeboot.fleet.up import (
     address_checks,
     deletions,
     flat_settings,
+    missing_files,
     moved_members,
     plan,
     removal_consent,
@@ -149,6 +150,7 @@ def _create_or_update(run: FleetRun, read: Callable[[], FleetRun], reviewed: Rev
     run.discover_etcd()
     address_checks.check(run)
     run.report_left_out()
+    missing_files.require_none(run)
     confirmed = removal_consent.Confirmed((), ())
     if run.cluster:
         confirmed = removal_consent.confirm(run, run.cluster)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kubeboot.actions.setup import preflight
-from kubeboot.components.node import declared_files
 from kubeboot.config import pools
 from kubeboot.config.spec import MachineFile
 from kubeboot.fleet.access import connect
@@ -14,8 +13,7 @@ from kubeboot.inventory.model import Machine
 from kubeboot.kube.objects.names import shortened
 from kubeboot.plans import up
 from kubeboot.preflight import checks
-from kubeboot.preflight.declared_files import NO_SOURCE
-from kubeboot.preflight.model import Finding
+from kubeboot.preflight.declared_files import without_source
 
 
 def require_none(run: FleetRun) -> None:
@@ -36,9 +34,7 @@ def require_none(run: FleetRun) -> None:
     findings = []
     for file in dict.fromkeys(file for name in sorted(missing) for file in missing[name]):
         names = shortened(name for name in sorted(missing) if file in missing[name])
-        why, hint = declared_files.explain_missing(file)
-        finding = Finding(NO_SOURCE, f"{file.path} does not exist on {names}, and {why}", hint)
-        findings.append(checks.with_level(finding, run.factory.ignored))
+        findings.append(checks.with_level(without_source(file, names), run.factory.ignored))
     preflight.raise_for_findings(findings, run.runner.emit)
 
 

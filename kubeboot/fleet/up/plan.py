@@ -188,9 +188,9 @@ class _Findings:
 
     def add(self, name: str, steps: Iterable[StepFinished], *, is_member: bool) -> None:
         """Note a machine's steps under its name in the inventory."""
-        pending = (step for step in steps if step.state != "ok")
+        pending = (step for step in steps if step.state != "ok" or step.change)
         named = [step if step.host == CLUSTER else dataclasses.replace(step, host=name) for step in pending]
-        self._steps += named
+        self._steps += (step for step in named if step.state != "ok")
         self.disruptions += summary.of_steps(named, is_member=is_member)
 
     def result(

@@ -20,6 +20,7 @@ from tests.fakes.datacentre.clusters import PATCH, SINGLE, SMALL, Cluster, Repor
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 SECRET = "key = 0123456789abcdefSECRET\n"
+NO_TOOLS = "--ignore-preflight-errors FileExisting-curl,FileExisting-age"
 ENV = {"KEY": SECRET}
 APP, PATH = "app.service", "/etc/app/key"
 DROP_IN = "/etc/containerd/conf.d/50-pool.toml"
@@ -90,6 +91,7 @@ def test_a_missing_source(tmp_path: Path) -> None:
     cluster["w-1"].write(PATH, b"edited", 0o600)
     assert f"Drift-pool/file{PATH}" in cluster.run("doctor").out
     cluster["w-1"].remove(PATH)
+    assert "FileSource" in cluster.run("doctor").out
     cluster.run(f"upgrade apply {PATCH}").require_success()
 
 
@@ -153,14 +155,14 @@ def test_a_new_cluster_has_its_files_before_their_readers() -> None:
     )
     settings = {**S3, **pool(*files, name="all"), "registryCredentialsFile": "/etc/logins.json"}
     cluster = Cluster(DataCentre(), SINGLE)
-    plan = cluster.run("plan", settings)
-    assert plan.code == 10, (plan.last["hosts"], plan.last["warnings"])
-    up = cluster.run("up", settings, env=ENV)
+    plan = cluster.run(f"plan {NO_TOOLS}", settings)
+    assert plan.code == 10, plan.last["warnings"]
+    up = cluster.run(f"up {NO_TOOLS}", settings, env=ENV)
     up.require_success()
     assert restarts(up, "containerd.service") == restarts(up, "kubelet.service") == 0
     assert cluster.run("plan", settings).code == 0
     without = {**settings, **pool(files[0], *files[2:], name="all")}
-    assert cluster.run("plan", without).failures == {"cp-1": "KB_DATA_LOCATION"}
+    assert cluster.run(f"plan {NO_TOOLS}", without).failures == {"cp-1": "KB_DATA_LOCATION"}
 
 
 @pytest.mark.parametrize("delivers", [True, False])
@@ -172,10 +174,10 @@ def test_a_hook_may_deliver_credentials(monkeypatch: pytest.MonkeyPatch, deliver
     cluster = created(SINGLE)
     monkeypatch.setattr(hooks, "run_playbook", run_playbook)
     monkeypatch.setattr(ansible, "require_ansible", lambda *_: None)
-    assert cluster.run("plan", S3).code == 1
+    assert cluster.run(f"plan {NO_TOOLS}", S3).code == 1
     settings = {**S3, "hooks": {"before_host": cluster.centre.write("hook.yml", "[]\n")}}
-    plan = cluster.run("plan", settings)
-    assert plan.code == 10, (plan.last["hosts"], plan.last["warnings"])
-    up = cluster.run("up", settings)
+    plan = cluster.run(f"plan {NO_TOOLS}", settings)
+    assert plan.code == 10, plan.last["warnings"]
+    up = cluster.run(f"up {NO_TOOLS}", settings)
     assert (up.code == 0, up.ran("hook/before_host")) == (delivers, ["cp-1"] if delivers else [])
     assert delivers or "after hook.yml" in up.out
