@@ -223,6 +223,24 @@ def test_etcd_machines_and_load_balancers_keep_their_pools() -> None:
     assert all("/etc/everywhere" in cluster[name].files for name in cluster.names)
 
 
+@pytest.mark.parametrize(
+    ("pools", "chosen", "words"),
+    [
+        ({"storage": {}}, ["storag"], "did you mean `storage`"),
+        ({}, ["control-plane"], "machines of that role"),
+        ({"w-1": {}}, [], "the same name"),
+        ({"Big": {}}, [], "not a pool's name"),
+    ],
+)
+def test_bad_names_are_refused_with_their_line(pools: Any, chosen: list[str], words: str) -> None:
+    cluster = Cluster(DataCentre(), "cp-1 w-1")
+    file = config(cluster, {"w-1": {"pools": chosen}}, pools=pools, complete=True)
+    result = cluster.centre.run(f"config validate {file}")
+    assert result.code and words in " ".join(result.text.split()) and f"{file}:1" in result.text, result.text
+    refused = cluster.run_on("workstation", f"up --config {file}")
+    assert refused.code and words in json.dumps(refused.last) and not refused.changed
+
+
 def test_user_data_has_a_file_for_each_pool_and_no_secret_source() -> None:
     centre = DataCentre()
     line = f"cloud-init --virtual-ip 192.0.2.100 --config {centre.config({}, pools=POOLS)}"

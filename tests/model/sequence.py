@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 import random
 
+from kubeboot.paths import POOL_RECORD
 from tests.fakes.api import merge
 from tests.model import sites
 from tests.model.commands import WORKER, Command, Source, Way
@@ -55,16 +57,19 @@ def run(seed: int) -> Operator:
 
 
 def label_a_worker(op: Operator, cluster: Cluster) -> None:
-    """Give a worker's Node the control plane's label, and run `up`, with --from if that is possible."""
+    """Give a worker's Node the control plane's label and pool, and run `up`, if possible with --from."""
     if not (cluster.is_managed and op.estate.is_calm(cluster) and cluster.having(WORKER)):
         return
     name, label = op.pick(cluster.having(WORKER)), "node-role.kubernetes.io/control-plane"
     op.log.append(f"{name} gets the control plane's label")
     store = op.centre.cluster_of(name)
     store.put("nodes", merge(store.get("nodes", name), {"metadata": {"labels": {label: ""}}}))
+    claim = {"isListed": True, "entry": {"pools": ["control-plane"]}, "claimed": [], "files": [], "pools": {}}
+    op.centre[name].write(POOL_RECORD, json.dumps(claim).encode(), 0o600)
     way = Way.FROM if Way.FROM in op.ways("up", cluster, cluster.members) else Way.FILE
     op.execute(dataclasses.replace(Command.up(cluster), sources=(Source(way, cluster, cluster.members),)))
     assert label not in store.get("nodes", name)["metadata"]["labels"]
+    assert "node-role.kubernetes.io/server" not in store.get("nodes", name)["metadata"]["labels"]
 
 
 def _operate(op: Operator) -> None:

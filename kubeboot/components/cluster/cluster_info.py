@@ -16,7 +16,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View, recast
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import rbac
-from kubeboot.kube.clients.api import Object
+from kubeboot.kube.clients.api import Object, describe_object
 from kubeboot.kube.objects import configmaps, environment
 from kubeboot.kube.objects.cluster import DROPPED_DOMAINS_ANNOTATION
 from kubeboot.kube.records import load_balancers
@@ -55,7 +55,7 @@ class StoreSettings(objects.EnsureObject):
         found = super()._compare(view, obj)
         if not isinstance(found, Ok) or self._has_pools(view.api.get(*objects.object_key(obj))):
             return found
-        return Drift(f"change {objects.describe_object(obj)}: data.{configmaps.POOLS_KEY}", "change")
+        return Drift(f"change {describe_object(obj)}: data.{configmaps.POOLS_KEY}", "change")
 
     def _has_pools(self, live: Object | None) -> bool:
         return ((live or {}).get("data") or {}).get(configmaps.POOLS_KEY) == self.pools

@@ -46,7 +46,7 @@ def document(stored: StoredFleet, written: Mapping[str, Any], warn: Callable[[st
     head = {name: value for name, value in head.items() if value}
     fields = removals.with_values({**head, **complete.printed(spec)}, _not_stored(written, warn))
     for name, pool in fields.get("pools", {}).items():
-        pool.update(_sources(pool, derived.value_at(written, ("pools", name)) or {}))
+        pool.update(_sources(pool, (written.get("pools") or {}).get(name) or {}))
     placements = {each.name: _placement(each, stored) for each in inventory.machines}
     fields["hosts"] = [_host(m, placements[m.name], entries.get(m.name)) for m in inventory.machines]
     if placeholders.are_in(fields):

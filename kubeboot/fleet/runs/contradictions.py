@@ -50,7 +50,7 @@ def unknown_pools(spec: ClusterSpec, inventory: Inventory) -> Iterator[Problem]:
 def require_pools(spec: ClusterSpec, inventory: Inventory) -> None:
     """Raise ConfigInvalid unless the machines fit the pools. `spec` includes the stored ones."""
     for problem in (*unknown_pools(spec, inventory), *_pools_as_names(spec, inventory)):
-        raise errors.ConfigInvalid(problem.message, hint=problem.fix or "", reason="KB_POOL")
+        raise errors.ConfigInvalid(problem.message, hint=str(problem.fix), reason="KB_POOL")
 
 
 def _of_machine(spec: ClusterSpec, machine: Machine) -> Iterator[Problem]:
