@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterable
 
 from kubeboot.components.kubelet.config import may_register
 from kubeboot.config import pool_marks
@@ -17,8 +18,13 @@ def add(
     stored: ClusterSpec | None,
     host: NodeOptions | None,
     in_files: frozenset[str],
+    on_node: Iterable[str],
 ) -> NodeSettings:
-    """`host`: the machine's own entry, if known. `in_files`: the marks that its kubelet has from pools."""
+    """Return the settings with the marks of the machine's pools.
+
+    `host`: the machine's own entry, if known. `in_files`: the marks that its kubelet has from pools.
+    `on_node`: the keys of its Node's labels.
+    """
     if not node.is_node:
         return node
     of_host = set(pool_marks.of(host or NodeOptions()))
@@ -36,7 +42,9 @@ def add(
     former = frozenset(filter(_is_free, in_files - given.keys() - of_host))
     return dataclasses.replace(
         node,
-        pools=dataclasses.replace(node.pools, withheld_labels=tuple(sorted(withheld - given.keys()))),
+        pools=dataclasses.replace(
+            node.pools, withheld_labels=tuple(sorted(withheld.difference(given, on_node)))
+        ),
         marks=PoolMarks(
             given,
             pool_marks.join(dict(node.labels), node.taints if is_server or not node.keeps_taints else ()),

@@ -180,6 +180,8 @@ class ExistingNode:
     """The cluster's settings as they were last applied to this control plane."""
     pooled: frozenset[str] = frozenset()
     """The names of the labels and taints that the kubelet's files have from pools. `options` lacks them."""
+    labels: Mapping[str, str] = dataclasses.field(default_factory=dict, compare=False)
+    """The labels that the Node has now."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -239,7 +241,8 @@ def resolve_machine(
         former_sans=_removed_sans(applied, spec) if applied else (),
         keeps_timeouts=machine.is_running,
     )
-    return spec, node_marks.add(node, spec, stored, machine.own, existing.pooled if existing else frozenset())
+    found = existing or ExistingNode(node.name, node.role, None)
+    return spec, node_marks.add(node, spec, stored, machine.own, found.pooled, found.labels)
 
 
 def _recorded(spec: ClusterSpec, machine: Machine) -> Placement:

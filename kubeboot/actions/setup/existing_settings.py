@@ -184,12 +184,12 @@ def read_node(host: HostView, member: Member | None, nodes: Iterable[NodeInfo] =
     if member is None or not member.node:
         return None
     options, pooled = batch_reads.fetch_and_read(host, lambda: _node_options(host)) or (None, frozenset())
-    reported = next((node.addresses for node in nodes if node.name == member.node), ())
+    live = next((node for node in nodes if node.name == member.node), NodeInfo(member.node))
     applied = None
     if member.role == "control_plane":
         with contextlib.suppress(errors.ConfigInvalid):
             applied = batch_reads.fetch_and_read(host, lambda: cluster_description.read_description(host))
-    return ExistingNode(member.node, member.role, options, reported, applied, pooled)
+    return ExistingNode(member.node, member.role, options, live.addresses, applied, pooled, live.labels)
 
 
 def _addresses(facts: Facts) -> frozenset[str]:

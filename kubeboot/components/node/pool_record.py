@@ -27,22 +27,23 @@ class RemoveRecord(Step):
 
 
 class ReportWithheld(CheckOnly):
-    """Names the files that a machine does not get, because it only claims their pools."""
+    """Names the files and labels that a machine does not get, because it only claims their pools."""
 
-    paths: tuple[str, ...]
+    names: tuple[str, ...]
 
     def check(self, view: View, values: Values) -> Check:
         return Ok(
-            f"left out {', '.join(self.paths)}: only a listed machine gets its pools' files; add it with "
+            f"left out {', '.join(self.names)}: only a listed machine gets these from its pools; add it with "
             "its pools to `hosts` or your inventory, and run `kubeboot up`"
         )
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps that record the machine's pools, and say what it does not get from them."""
-    title, paths = "Look for files that are left out", node.pools.withheld
-    report = ReportWithheld(id="pool/withheld", title=title, on=node.name, paths=paths)
-    return (*_record_steps(spec, node), *((report,) if paths else ()))
+    title = "Look for files and labels that are left out"
+    names = (*node.pools.withheld, *(f"the label {key}" for key in node.pools.withheld_labels))
+    report = ReportWithheld(id="pool/withheld", title=title, on=node.name, names=names)
+    return (*_record_steps(spec, node), *((report,) if names else ()))
 
 
 def _record_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:

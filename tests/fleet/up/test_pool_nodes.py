@@ -118,7 +118,8 @@ def test_a_machine_that_misses_the_change_loses_its_marks_later() -> None:
 def test_a_worker_that_has_joined_by_itself_loses_its_marks(way: str, is_interrupted: bool) -> None:
     cluster = created("cp-1")
     up(cluster, {}, pools=GPU)
-    join(cluster, "w-1", f"--pool gpu --config {cluster.centre.config('', node={'labels': {'rack': '7'}})}")
+    own = cluster.centre.config("", node={"labels": {"rack": "7"}})
+    assert f"left out the label {ROLE}" in join(cluster, "w-1", f"--pool gpu --config {own}").text
     assert marks(cluster, "w-1") == {"disk": "ssd", "gpu:NoSchedule": "yes", "rack": "7"}
     assert not join(cluster, "w-1", "").disruptions
     if way == "emptied earlier":
@@ -129,6 +130,13 @@ def test_a_worker_that_has_joined_by_itself_loses_its_marks(way: str, is_interru
         run(cluster, "up", hosts, at("node/mark", kill, "w-1"), pools=pools)
     up(cluster, hosts, pools=pools)
     assert marks(cluster, "w-1") == {"rack": "7"}
+
+
+def test_join_changes_nothing_on_a_listed_worker() -> None:
+    cluster = created("cp-1 w-1")
+    up(cluster, {"w-1": IN_GPU | {"labels": {"disk": "hdd"}}}, pools=GPU)
+    report = join(cluster, "w-1", "")
+    assert not report.disruptions and "left out the label" not in report.text
 
 
 def test_a_workers_files_remove_nothing_that_others_have_set() -> None:
