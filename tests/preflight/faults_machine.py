@@ -22,24 +22,15 @@ from tests.preflight.seeds import (
 _NO_MODULES = host(lambda h: h.files.pop(f"/lib/modules/{KERNEL}/modules.dep"))
 
 
-def declared(**fields: str) -> Seed:
+def listed(**fields: object) -> Seed:
     def seed(stage: Stage) -> None:
-        own = MachineSettings(files=(MachineFile.model_validate(fields),))
-        stage.spec = stage.spec.placed(Placement(is_listed=True, own=own))
+        stage.spec = stage.spec.placed(Placement(is_listed=True, own=MachineSettings.model_validate(fields)))
 
     return seed
 
 
-_DROP_IN = declared(path="/etc/containerd/conf.d/a.toml", content="version = 3")
-_IMPORTS = put("/etc/containerd/config.toml", "imports = ['conf.d/*.toml']")
-
-
 def declared(**fields: str) -> Seed:
-    def seed(stage: Stage) -> None:
-        own = MachineSettings(files=(MachineFile.model_validate(fields),))
-        stage.spec = stage.spec.placed(Placement(is_listed=True, own=own))
-
-    return seed
+    return listed(files=(MachineFile.model_validate(fields),))
 
 
 _DROP_IN = declared(path="/etc/containerd/conf.d/a.toml", content="version = 3")
@@ -253,21 +244,9 @@ FAULTS = (
         "the file that etcd.snapshots.s3 names",
         spec(etcd=Etcd(snapshots=Snapshots(s3=ObjectStore(endpoint="https://s3.invalid", bucket="etcd")))),
     ),
-    Fault("-", "FileSource", "error", "stat", declared(path="/etc/key", fromEnv="KEY")),
-    Fault(
-        "-",
-        "ContainerdDropIn",
-        "error",
-        "config.toml",
-        all_of(_DROP_IN, facts(kept_containerd="config.toml")),
-    ),
-    Fault(
-        "-",
-        "ContainerdDropIn",
-        "warning",
-        "the same",
-        all_of(_DROP_IN, _IMPORTS, facts(kept_containerd="v1.37.0")),
-    ),
+    Fault("-", "Package-open-iscsi", "error", "dpkg-query", listed(packages=("open-iscsi",))),
+    Fault("-", "Service-iscsid.service", "error", "systemctl show", listed(services=("iscsid",))),
+    Fault("-", "Sysctl-vm.no_such_key", "error", "/proc/sys", listed(sysctls={"vm.no_such_key": 1})),
     Fault("-", "FileSource", "error", "stat", declared(path="/etc/key", fromEnv="KEY")),
     Fault(
         "-",

@@ -36,6 +36,7 @@ _SETTINGS_FILES = (
      f"{_fields('oidc')}, or specify your own file in `apiServer.extraArgs` and `extraVolumes`"),
     (f"{KUBERNETES_DIR}/resolv.conf", _fields("kubelet.resolvConf")),
     (f"{KUBERNETES_DIR}/resolv-*.conf", _fields("dns.wildcardDomains", "kubelet.resolvConf")),
+    ("/etc/*.d/*kubeboot-pools.conf", "set `sysctls` or `modules` in the pool or host"),
     ("/etc/sysctl.d/*", "put your settings into another file in {directory}"),
     ("/etc/modules-load.d/*", "put your modules into another file in {directory}"),
     (f"{_UNITS}/kubeboot-etcd-defrag.timer", _fields("etcd.defragmentation.schedule")),

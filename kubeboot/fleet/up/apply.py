@@ -37,6 +37,7 @@ from kubeboot.fleet.up import (
     missing_files,
     moved_members,
     plan,
+    pool_needs,
     removal_consent,
     revival,
     server_lists,
@@ -151,6 +152,7 @@ def _create_or_update(run: FleetRun, read: Callable[[], FleetRun], reviewed: Rev
     address_checks.check(run)
     run.report_left_out()
     missing_files.require_none(run)
+    pool_needs.require(run)
     confirmed = removal_consent.Confirmed((), ())
     if run.cluster:
         confirmed = removal_consent.confirm(run, run.cluster)
