@@ -5,16 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from kubeboot.config import pools
-from kubeboot.inventory import ansible, model
 from kubeboot.inventory.kubespray_groups import Groups
 from kubeboot.inventory.model import Inventory, Machine
-
-_RESERVED = frozenset({*ansible.GROUPS, *model.GROUPS.values(), "k8s_cluster", "ungrouped"})
-
-
-def is_reserved(pool: str) -> bool:
-    """Return whether the group of this pool would give its machines another role in playbooks."""
-    return pool not in pools.IMPLICIT and pool.replace("-", "_") in _RESERVED
 
 
 def additions(inventory: Inventory, machines: Iterable[Machine]) -> Groups:

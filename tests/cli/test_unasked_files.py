@@ -53,6 +53,7 @@ COMMANDS = [
     {"addons": {"local-path": {"path": "/etc"}}},
     {"kind": "InitConfiguration", "apiVersion": "kubeadm.k8s.io/v1beta4"},
     *({"hooks": {name: "play.yaml"}} for name in ("before_host", "after_init", "before_reset")),
+    {"pools": {"storage": {"healthCheck": "program"}}},
     {"etcd": {"snapshots": {"command": "program"}}},
 ]
 HARMLESS = [

@@ -28,10 +28,9 @@ EXCEPTIONS = {
         "fleet.discovery.from_cluster.require_listed --from",
         "pki.kubeconfig._PRINT_KUBECONFIG --kubeconfig",
     ),
-    "a command without the flag never waits for workloads": (
-        "actions.workloads.health_check.require --health-check",
-        "actions.workloads.health_check.require --workload-timeout",
-        "components.workloads.shortfalls.explain --workload-timeout",
+    "a command without --health-check needs no check, and one without --config is not told of a file": (
+        "actions.workloads.pool_checks.HealthChecks --config",
+        "actions.workloads.pool_checks.HealthChecks --health-check",
     ),
     "it completes a command from another string": (
         "actions.doctor.packet_filters.bypassed_tables --open-firewall",

@@ -12,9 +12,8 @@ from typing import Any
 import pytest
 
 from kubeboot.config.spec import ClusterSpec, Placement
-from kubeboot.fleet.runs import contradictions, hooks
-from kubeboot.inventory import ansible, model
-from tests.every import every
+from kubeboot.fleet.runs import hooks
+from kubeboot.inventory import ansible, model, pool_groups
 
 HOSTS = [
     {"name": "cp", "role": "control-plane", "address": "10.0.0.1"},
@@ -61,8 +60,8 @@ def test_a_pool_is_a_group_that_no_claim_enters(source: str, tmp_path: Path) -> 
     assert {name: found[name]["hosts"] for name in expected} == expected
 
 
-@every("name", ["kube-node", "kube_control_plane", "control_plane", "ungrouped", "k8s-cluster"])
-def test_no_pool_has_the_name_of_a_built_in_group(name: str) -> None:
-    spec = spec_of(hosts=HOSTS, pools={name: {}, "control-plane": {}, "etcd": {}})
-    found = contradictions.find(spec, model.from_cluster_file(spec, ""))
-    assert [problem.path for problem in found] == [("pools", name)]
+def test_only_a_pools_own_name_changes_a_group_of_the_inventory(tmp_path: Path) -> None:
+    listed = {**LISTED, **{name: {"hosts": ["b"]} for name in ("storage", "gpu_large", "worker")}}
+    given = ansible.parse(listed, tmp_path / "hosts.ini")
+    added = pool_groups.additions(given, given.machines)
+    assert added.keys() == {"storage", "gpu-large", "control-plane", "control_plane"}

@@ -14,7 +14,7 @@ from kubeboot.actions.cloud_init.credentials import Credentials
 from kubeboot.components.network import metadata_block
 from kubeboot.components.node import first_boot
 from kubeboot.config import endpoint, placeholders, pools, removals, schema, versions
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.spec import NOT_STORED, ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.host import distributions
 from kubeboot.paths import PKI_DIR
@@ -104,6 +104,8 @@ def _init_settings(spec: ClusterSpec) -> dict[str, Any]:
     document = removals.insert(schema.to_document(spec), spec.removed)
     for pool in filter(None, (document.get("pools") or {}).values()):
         pool["files"] = [each for each in pool.get("files") or () if each.get("content") is not None]
+        if pool.get("healthCheck"):  # It is for the workstation, and may contain a secret.
+            pool["healthCheck"] = NOT_STORED
     if spec.leaves_patch_open and "kubernetesVersion" in document:  # the machines' bundle decides
         document["kubernetesVersion"] = versions.minor_of(spec.kubernetes_version)
     return {name: value for name, value in document.items() if name not in _FLEET_FIELDS and value != {}}

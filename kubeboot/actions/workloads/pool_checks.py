@@ -117,7 +117,7 @@ class HealthChecks:
             if pool := next((each for each in own if each in self.lacking), None):
                 refuse([self._describe(pool, [machine])], f"{machine} was not changed")
             # Each command runs once, even if several pools have it.
-            commands = {command: pool for pool, command in ({"": self.options.health_check} | own).items()}
+            commands = {self.options.health_check: "", **{command: pool for pool, command in own.items()}}
             for command in filter(None, commands):
                 health_check.require(command, machine, self.options.seconds, self._tell, commands[command])
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from kubeboot.config import syntax, versions
 from kubeboot.config.problems import Problem, quote_value
-from kubeboot.config.rules import cilium, files, pool_members, pool_system
+from kubeboot.config.rules import cilium, files, pool_maintenance, pool_members, pool_system
 from kubeboot.config.rules.addons import ADDON_RULES
 from kubeboot.config.rules.artifacts import ARTIFACT_RULES
 from kubeboot.config.rules.control_plane import CONTROL_PLANE_RULES, FLAG_RULES
@@ -112,6 +112,7 @@ _RULES: tuple[Rule, ...] = (
     *ARTIFACT_RULES,
     *NODE_RULES,
     pool_members.check_names,
+    pool_maintenance.check,
     *KUBELET_AND_PROXY_RULES,
     *POOL_NODE_RULES,
     *FEATURE_RULES,

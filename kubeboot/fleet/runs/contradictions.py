@@ -10,7 +10,6 @@ from kubeboot.config import endpoint, pools, syntax
 from kubeboot.config.problems import Problem
 from kubeboot.config.rules import node, pool_members
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.inventory import pool_groups
 from kubeboot.inventory.model import Inventory, Machine
 
 
@@ -32,8 +31,6 @@ def _of_host(number: int, machine: Machine, problem: Problem) -> Problem:
 
 
 def _pools_as_names(spec: ClusterSpec, inventory: Inventory) -> Iterator[Problem]:
-    for name in filter(pool_groups.is_reserved, spec.pools):
-        yield Problem(("pools", name), f"the pool {name} has the name of a built-in group", "rename the pool")
     for number, machine in enumerate(inventory.machines):
         if machine.name in spec.pools and machine.name not in pools.IMPLICIT and machine.placement.is_listed:
             message = "a pool has the same name, so --limit could not tell them apart"
