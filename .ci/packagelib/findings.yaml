@@ -29,7 +29,7 @@
     Tools and kernel:
       FileExisting-…: This [required program](preflight.md#packages) is not on the PATH.
       Package-…: A pool lists this package, which is not installed.
-      Service-…: A pool lists this unit, which does not exist or is masked.
+      PoolService-…: A pool lists this unit, which does not exist or is masked.
       OpenSSL: The machine lacks `openssl`, which renews certificates. This is an error on a control plane.
       KernelVersion: The kernel is older than 5.13, which kube-proxy's nftables mode needs, or than 5.10, which Cilium needs.
       KernelFeatures: The kernel was built without an option or a file system that Cilium needs.
@@ -42,7 +42,7 @@
       CgroupController-…: This cgroup controller is disabled, so the kubelet cannot start.
       Seccomp: The kernel does not support seccomp.
       Kmsg: The device `/dev/kmsg`, which the kubelet needs, does not exist.
-      Sysctl-…: A pool lists this sysctl, which the kernel lacks or does not let kubeboot change.
+      PoolSysctl-…: A pool lists this sysctl, which the kernel lacks or does not let kubeboot change.
       SysctlReadOnly: A required sysctl cannot be set, because `/proc/sys` is read-only.
       SysctlOverridden-…: Another file overrides kubeboot's or a pool's value of this sysctl at boot.
       KernelLimit-…: This limit on processes, files or namespaces is too low.

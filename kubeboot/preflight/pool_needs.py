@@ -54,7 +54,7 @@ def pool_services(context: PreflightContext) -> Iterable[Finding]:
     for name, unit in read_each(context.host.unit, pools.services).items():
         is_written = not written.isdisjoint({name, re.sub(r"@.*\.", "@.", name)})
         if not (unit.loaded or is_written or _may_get_more(context)):
-            yield Finding(f"Service-{name}", *units.no_service(name))
+            yield Finding(f"PoolService-{name}", *units.no_service(name))
 
 
 @on_member("same")
@@ -65,7 +65,7 @@ def pool_sysctls(context: PreflightContext) -> Iterable[Finding]:
     current = read_each(host.sysctl, filter(is_setting.get, wanted))
     routers = {sysctls.canonical(each.key) for each in own.router_settings(context.spec, context.node)}
     for key, value in wanted.items():
-        name, remove = f"Sysctl-{key}", "remove it from the pool's `sysctls`"
+        name, remove = f"PoolSysctl-{key}", "remove it from the pool's `sysctls`"
         if key in routers:
             yield Finding(name, f"kubeboot itself sets {key}, to keep the default route for IPv6", remove)
         elif not is_setting[key]:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from kubeboot.config.versions import DEFAULT, RELEASES
+from kubeboot.paths import POOL_RECORD
 from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.datacentre.clusters import SMALL, Cluster, Report, created
 from tests.fakes.entries import File
@@ -90,9 +91,9 @@ def test_a_reset_restores_the_values_from_before_kubeboot(cluster: Cluster) -> N
     ("pool", "finding"),
     [
         (STORAGE, "Package-open-iscsi"),
-        ({"services": ["iscsid"]}, "Service-iscsid.service"),
+        ({"services": ["iscsid"]}, "PoolService-iscsid.service"),
         ({"modules": ["nvidia"]}, "KernelModule-nvidia"),
-        ({"sysctls": {"vm.max_map_cuont": 1}}, "Sysctl-vm.max_map_cuont"),
+        ({"sysctls": {"vm.max_map_cuont": 1}}, "PoolSysctl-vm.max_map_cuont"),
     ],
 )
 def test_what_a_machine_lacks_stops_the_whole_run(
@@ -137,3 +138,20 @@ def test_doctor_finds_drift_on_machines_without_a_node() -> None:
     for name in ("e-1", "lb-1"):
         cluster[name].sysctls[MAPS] = "1"
         assert f"Drift-pool/sysctl/{MAPS}" in cluster.run_on(name, "doctor").findings
+
+
+def test_an_upgrade_keeps_the_pools_and_its_rollback_needs_no_package(cluster: Cluster) -> None:
+    run(cluster, "up --install-packages", STORAGE).require_success()
+    worker, upgrade = cluster["w-1"], f"upgrade apply {RELEASES[DEFAULT].version} --yes"
+    cluster.run(upgrade).require_success()
+    worker.packages = frozenset()
+    cluster.run("upgrade abort --yes").require_success()
+    assert worker.sysctls[MAPS] == "262144" and not cluster.cordoned
+
+
+def test_a_run_that_does_not_know_the_pools_undoes_nothing(cluster: Cluster) -> None:
+    run(cluster, "up", {"sysctls": {MAPS: 262144}}).require_success()
+    run(cluster, "up --limit cp-1", {}).require_success()
+    assert "Drift-pool/undo/unlisted" in cluster.run_on("w-1", "doctor").findings
+    cluster["w-1"].remove(POOL_RECORD)
+    assert "Drift-pool/undo/unlisted" not in cluster.run_on("w-1", "doctor").findings

@@ -141,3 +141,9 @@ def test_files_of_packages_are_found_at_and_below_a_path(real: HostTarget, tmp_p
     found = real.packaged_files(("/etc/dpkg/origins", "/etc/debian_v", str(tmp_path)))
     assert ("/etc/dpkg/origins/debian", "base-files", False) in map(dataclasses.astuple, found)
     assert all(file.path.startswith("/etc/dpkg/origins") for file in found)
+
+
+@pytest.mark.needs("debian")
+def test_a_package_is_found_by_its_whole_name_or_by_one_that_it_provides(real: HostTarget) -> None:
+    found = {name: real.has_package(name) for name in ("dpkg", "awk", "dpk", "dpk.")}
+    assert found == {"dpkg": True, "awk": True, "dpk": False, "dpk.": False}

@@ -245,8 +245,8 @@ FAULTS = (
         spec(etcd=Etcd(snapshots=Snapshots(s3=ObjectStore(endpoint="https://s3.invalid", bucket="etcd")))),
     ),
     Fault("-", "Package-open-iscsi", "error", "dpkg-query", listed(packages=("open-iscsi",))),
-    Fault("-", "Service-iscsid.service", "error", "systemctl show", listed(services=("iscsid",))),
-    Fault("-", "Sysctl-vm.no_such_key", "error", "/proc/sys", listed(sysctls={"vm.no_such_key": 1})),
+    Fault("-", "PoolService-iscsid.service", "error", "systemctl show", listed(services=("iscsid",))),
+    Fault("-", "PoolSysctl-vm.no_such_key", "error", "/proc/sys", listed(sysctls={"vm.no_such_key": 1})),
     Fault("-", "FileSource", "error", "stat", declared(path="/etc/key", fromEnv="KEY")),
     Fault(
         "-",

@@ -37,8 +37,9 @@ _CHOSEN_BY = {"flannel": ("networking", "podNetwork"), "kube-proxy": ("networkin
 
 
 def check(spec: ClusterSpec) -> Iterator[Problem]:
-    pools = ((("pools", name), pool) for name, pool in spec.pools.items())
-    for at, settings in (*pools, *((("hosts", number), host) for number, host in enumerate(spec.hosts))):
+    places: dict[FieldPath, MachineSettings] = {("pools", name): pool for name, pool in spec.pools.items()}
+    places |= {("hosts", number): host for number, host in enumerate(spec.hosts)}
+    for at, settings in places.items():
         yield from _names(at, settings)
         keys = [*map(sysctls.canonical, settings.sysctls)]
         for (spelling, value), key in zip(settings.sysctls.items(), keys, strict=True):

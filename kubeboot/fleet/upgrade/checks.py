@@ -205,6 +205,7 @@ class _MachineChecks:
     """Where the etcd snapshot will be saved."""
     kubelets: str
     """The configuration that all kubelets currently share."""
+    is_rollback: bool = False
     stored: ClusterSpec
     """The cluster's settings before this run."""
 
@@ -244,9 +245,10 @@ class _MachineChecks:
 
     def _pools(self, view: HostView) -> Iterator[Finding]:
         """An upgrade installs no package, and must not find out with a drained Node that one is missing."""
-        if self.task.node is not None:
+        if self.task.node is not None and not self.is_rollback:
             context = PreflightContext(self.spec, self.task.node, self.task.machine.facts, view)
-            yield from (finding for check in pool_needs.CHECKS for finding in check(context))
+            for finding in (each for check in pool_needs.CHECKS for each in check(context)):
+                yield dataclasses.replace(finding, message=f"{self.task.name}: {finding.message}")
 
     def _certificates(self, view: HostView) -> Iterator[Finding]:
         for certificate in status.read_certificates(view, build.utc_now()):
