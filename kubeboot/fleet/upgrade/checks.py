@@ -109,7 +109,9 @@ def find_problems(
     kubelets = "" if record.kubelet_source and correction.is_under_way else _kubelet_config(cluster)
     by_machine = run.results.on_each(
         {
-            task.name: _MachineChecks(task, spec, changes, correction, place, kubelets, cluster.facts.spec)
+            task.name: _MachineChecks(
+                task, spec, changes, correction, record.aborted, place, kubelets, cluster.facts.spec
+            )
             for task in tasks
         },
         _MachineChecks.run,
@@ -201,11 +203,11 @@ class _MachineChecks:
     changes: tuple[Change, ...]
     """One change for each minor version of the upgrade."""
     correction: Correction
+    is_rollback: bool
     place: SnapshotPlace | None
     """Where the etcd snapshot will be saved."""
     kubelets: str
     """The configuration that all kubelets currently share."""
-    is_rollback: bool = False
     stored: ClusterSpec
     """The cluster's settings before this run."""
 
