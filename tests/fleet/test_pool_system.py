@@ -155,3 +155,16 @@ def test_a_run_that_does_not_know_the_pools_undoes_nothing(cluster: Cluster) -> 
     assert "Drift-pool/undo/unlisted" in cluster.run_on("w-1", "doctor").findings
     cluster["w-1"].remove(POOL_RECORD)
     assert "Drift-pool/undo/unlisted" not in cluster.run_on("w-1", "doctor").findings
+
+
+def test_init_and_join_need_the_permission_and_start_the_kubelet_last() -> None:
+    cluster = Cluster(DataCentre(), SMALL)
+    line = f"init --config {cluster.centre.config({}, pools={'all': STORAGE})}"
+    for name in SMALL.split():
+        cluster[name].repository = {"open-iscsi": install_iscsi}
+        refused = cluster.centre.run(line, on=name)
+        assert "Package-open-iscsi" in refused.text and not refused.changes
+        done = cluster.centre.run(f"{line} --install-packages", on=name).require_success()
+        started = [each.subject for each in done.changes if each.op == "start"]
+        assert started.index(UNIT) < started.index("kubelet.service")
+        line = done.out.partition("kubeboot ")[2].strip()
