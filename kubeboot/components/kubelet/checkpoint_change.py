@@ -23,7 +23,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, StepRe
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.steps import files
+from kubeboot.steps import files, pool_files
 
 STEP = "kubelet/checkpoints"
 CORDONED = "kubeboot.io/cordoned-by-kubelet-change"
@@ -72,6 +72,8 @@ class MarkCheckpoints(Step):
 
     version: str
     planned: tuple[files.EnsureFile, ...] = dataclasses.field(repr=False)
+    pool_steps: tuple[Step, ...] = dataclasses.field(default=(), repr=False)
+    """The steps that write or remove the kubelet's files that pools declare."""
     converges: ClassVar[bool] = False
     """The step that restarts the kubelet deletes the checkpoints, because others may need it until then."""
 
@@ -88,6 +90,7 @@ class MarkCheckpoints(Step):
 
     def _find_outdated(self, host: HostView) -> list[str]:
         planned = {step.path: step.data for step in self.planned}
+        planned |= pool_files.planned_content(host, self.pool_steps)
         paths = (*_MANAGERS, checkpoints.OUTDATED, *planned)
         reads = [functools.partial(host.read, path) for path in paths]
         stored = dict(zip(paths, batch_reads.read_together(reads), strict=True))

@@ -10,7 +10,7 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.kubelet import checkpoint_change, kubelet_service
-from kubeboot.components.node import pool_record
+from kubeboot.components.node import pool_record, pool_undo
 from kubeboot.components.node.pool_steps import PACKAGES
 from kubeboot.components.node.pool_undo import FILE, MODULE, SYSCTL
 from kubeboot.components.runtime.containerd import SERVICE
@@ -25,8 +25,6 @@ _RECORD, _RELOAD, _RESTART = "pool/files", "pool/reload", "pool/restart/"
 _FOR_MODULES = f"{FILE}etc/modprobe.d/"
 """These files precede the modules, which read their options only when they are loaded."""
 _SERVICES = {containerd.UNIT: SERVICE, kubelet_service.UNIT: kubelet_service.SERVICE}
-DISRUPTING = tuple(_RESTART + unit for unit in (kubelet_service.UNIT, *cri.UNITS))
-"""The steps that restart the kubelet or a container runtime."""
 _READERS = ("runtime/registry-", "snapshots/", "etcd/turn", "pool/service/")
 """The steps that use the user's files, apart from containerd, the kubelet and the static pods."""
 
@@ -37,13 +35,9 @@ def units_of(file: MachineFile, node: NodeSettings) -> tuple[str, ...]:
     is_own = not (node.cri_socket or node.keeps_containerd)
     implied = {
         containerd.UNIT: is_own and file.path.startswith(f"{containerd.DROP_IN_DIR}/"),
-        kubelet_service.UNIT: _is_kubelet_setting(file.path),
+        kubelet_service.UNIT: fnmatch.fnmatchcase(file.path, f"{kubelet_service.CONFIG_DIR}/*.conf"),
     }
     return tuple(dict.fromkeys(filter(None, (named, *(unit for unit in implied if implied[unit])))))
-
-
-def _is_kubelet_setting(path: str) -> bool:
-    return fnmatch.fnmatchcase(path, f"{kubelet_service.CONFIG_DIR}/*.conf")
 
 
 def explain_missing(file: MachineFile) -> tuple[str, str]:
@@ -134,10 +128,12 @@ def in_order(plan: Sequence[Step], *, is_running: bool) -> Sequence[Step]:
     ids = {step.id for step in plan}
     if _RECORD not in ids:
         return plan
-    written = {step.path: step for step in plan if isinstance(step, PoolFile)}
-    settings = tuple(step for path, step in written.items() if _is_kubelet_setting(path))
-    secrets = (step for step in plan if isinstance(step, KeptFile))
-    by_path = {step.path: step.id for step in (*written.values(), *secrets)}
+    by_path = {step.path: step.id for step in plan if isinstance(step, PoolFile | KeptFile)}
+    of_kubelet = tuple(
+        step
+        for step in plan
+        if step.id == _RECORD or (isinstance(step, PoolFile) and kubelet_service.UNIT in step.units)
+    )
     services = {_RESTART + unit: service for unit, service in _SERVICES.items() if service in ids}
 
     def requirements(step: Step) -> Iterator[str]:
@@ -150,7 +146,7 @@ def in_order(plan: Sequence[Step], *, is_running: bool) -> Sequence[Step]:
             yield services[step.id]
         if isinstance(step, pool_record.RemoveRecord):
             yield _RESTART
-        if any(step is each for each in settings) and checkpoint_change.STEP in ids:
+        if step.id in (pool_undo.STEP, _RECORD) and checkpoint_change.STEP in ids:
             yield checkpoint_change.STEP
 
     def predecessors(step: Step) -> Iterator[str]:
@@ -166,7 +162,7 @@ def in_order(plan: Sequence[Step], *, is_running: bool) -> Sequence[Step]:
             "after": step.after.union(predecessors(step)),
         }
         if isinstance(step, checkpoint_change.MarkCheckpoints):
-            changes["planned"] = (*step.planned, *settings)
+            changes["pool_steps"] = of_kubelet
         elif isinstance(step, EnsureStaticPod):
             inputs = (by_path[path] for path in step.pod.inputs if path in by_path)
             changes["triggered_by"] = step.triggered_by.union(inputs)

@@ -6,6 +6,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot import render
+from kubeboot.components.kubelet.kubelet_service import CONFIG_DIR
 from tests.fakes.datacentre.programs import Crash
 
 CPU, MEMORY = "/var/lib/kubelet/cpu_manager_state", "/var/lib/kubelet/memory_manager_state"
@@ -16,6 +18,11 @@ def restore(machine: Any, config: Mapping[str, Any], flags: Mapping[str, str]) -
 
     The real static CPU policy survives other reserved CPUs if no pod holds them, which nobody can rely on.
     """
+    for name in sorted(machine.listdir(CONFIG_DIR)):
+        drop_in = machine.content(f"{CONFIG_DIR}/{name}") if name.endswith(".conf") else b""
+        config = (
+            {**config, **(render.load(drop_in.decode()) or {})} if b"ManagerPolicy" in drop_in else config
+        )
     cpu = flags.get("cpu-manager-policy") or config.get("cpuManagerPolicy", "none")
     memory = flags.get("memory-manager-policy") or config.get("memoryManagerPolicy", "None")
     cpus = flags.get("reserved-cpus") or config.get("reservedSystemCPUs") or [_whole_cpus(config)]

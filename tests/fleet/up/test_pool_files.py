@@ -146,6 +146,15 @@ def test_a_file_in_conf_d_restarts_containerd_unless_it_moves_data() -> None:
     assert cluster["w-1"].stat(DROP_IN) is None
 
 
+def test_a_drop_in_of_the_kubelet_drains_for_its_checkpoints_also_when_it_goes() -> None:
+    cluster, path = created(SMALL), "/var/lib/kubelet/config.yaml.d/50-pool.conf"
+    head = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"
+    static = pool({"path": path, "content": f"{head}cpuManagerPolicy: static\nreservedSystemCPUs: '0'\n"})
+    for settings in (static, pool()):
+        up = cluster.run("up", settings)
+        assert (up.code, up.drained) == (0, ["w-1"])
+
+
 def test_a_new_cluster_has_its_files_before_their_readers() -> None:
     files = (
         {"path": CREDENTIALS, "fromEnv": "KEY"},
