@@ -42,9 +42,7 @@ def _disturbs(step: str, impact: str) -> bool:
     """Pools disturb pods with a restart, a sysctl, an undo, or a taint that evicts them."""
     if step in (kubelet_service.SERVICE, containerd.SERVICE):
         return impact != "none"
-    is_sysctl = (
-        step.startswith(pool_undo.SYSCTL) and "." in step
-    )  # Every key has a dot, unlike the boot file.
+    is_sysctl = step.startswith(pool_undo.SYSCTL) and "." in step  # The boot file's id has no dot.
     is_disruptive = step.startswith(("pool/", "node/mark")) and impact in ("restart", "drain")
     return is_sysctl or is_disruptive or step == pool_undo.STEP
 

@@ -236,11 +236,16 @@ def test_a_machine_that_joins_a_pool_by_itself_has_its_check() -> None:
         ({"sysctls": {"vm.max_map_count": 262144}}, True),
         long({"taints": [{"key": "storage", "effect": "NoExecute"}]}, True),
         long({"kubelet": {"maxPods": 60}}, True),
+        long({"files": [{"path": "/etc/app.conf", "content": "a\n", "restart": "app"}]}, True),
         ({"maxUnavailable": 2}, False),
     ],
 )
 def test_a_change_that_can_disturb_pods_and_its_undo_wait(change: Any, is_disruptive: bool) -> None:
     site = storage()
+    for name in MEMBERS:
+        site.cluster[name].write("/etc/systemd/system/app.service", b"[Service]\nExecStart=/bin/app\n")
+        site.cluster[name].daemon_reload()
+        site.cluster[name].start("app.service")
     for pool in ({**STORAGE["storage"], **change}, STORAGE["storage"]):
         site.pools, site.calls[:] = {"storage": pool}, []
         site.run("up").require_success()
