@@ -25,7 +25,7 @@ follow_advice: {minutes: 15, paths: [kubeboot/actions/doctor/, kubeboot/actions/
 follow_manual: {minutes: 35, paths: [docs/quick-start.md, docs/add-machines.md, docs/publish.md, docs/repair.md, docs/remove.md]}
 init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package, kubeboot/plans/new_machine.py, kubeboot/components/control_plane/serving_certificate.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
 keep_applications: {minutes: 25, paths: [kubeboot/actions/workloads/, kubeboot/components/workloads/, kubeboot/components/node/volumes.py, kubeboot/fleet/runs/disruptions.py, kubeboot/preflight/replacements.py]}
-keep_site_in_git: {minutes: 10, core: true, paths: [docs/git.md, kubeboot/config/complete.py, kubeboot/config/workstation_paths.py, kubeboot/fleet/up/reviewed_plan.py, kubeboot/fleet/up/version_change.py]}
+keep_site_in_git: {minutes: 15, core: true, paths: [docs/git.md, kubeboot/components/pools/, kubeboot/config/pools.py, kubeboot/config/complete.py, kubeboot/config/workstation_paths.py, kubeboot/fleet/up/reviewed_plan.py, kubeboot/fleet/up/version_change.py]}
 lifecycle: {minutes: 9, core: true, default: true, paths: [kubeboot/fleet/, kubeboot/components/control_plane/serving_certificate.py]}
 make_release: {minutes: 2, core: true, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
 manage_fleet: {minutes: 5, core: true, default: true, paths: [kubeboot/cli/cluster_, kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/, kubeboot/read_only.py, kubeboot/retries.py, kubeboot/plans/new_machine.py]}

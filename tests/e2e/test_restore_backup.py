@@ -45,6 +45,7 @@ def test_the_timer_creates_and_uploads_snapshots(lab: Lab, cp: Machine, place: P
     identity = pyrage.x25519.Identity.generate()
     (place / "key.txt").write_text(f"{identity}\n")
     restoring.install_age(place, *(lab[name] for name in ("cp-2", *NEW)))
+    cp.host.write(CREDENTIALS, s3.CREDENTIALS.encode(), 0o600)
     init(cp, schedule="* * * * *", keep=3, s3=start_s3(cp), recipients=[str(identity.to_public())])
     eventually("two snapshots", 400, lambda: len(saved(cp)) >= 2, every=5)
     cp.run("systemctl", "stop", snapshots.TIMER)

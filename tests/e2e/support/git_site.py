@@ -16,7 +16,7 @@ from typing import Any
 
 import yaml
 
-from tests.e2e.support.harness import LAB, TOP, Done, Lab
+from tests.e2e.support.harness import LAB, TOP, Done, Lab, Machine
 
 _BLOCKS = re.findall(r"(?ms)^```yaml\n(.*?)^```", (TOP / "docs/git.md").read_text())
 CLUSTER, MANIFEST, *_WORKFLOWS = map(yaml.safe_load, _BLOCKS)
@@ -27,6 +27,10 @@ Edit = Callable[[dict[str, Any], Path], object]
 """Changes the Cluster file's data, and the other files in its directory."""
 
 
+def host_entry(machine: Machine) -> dict[str, Any]:
+    return {"name": machine.name, "address": machine.address, "role": machine.role.replace("_", "-")}
+
+
 class Site:
     """The repository of a lab. Each job has a new checkout and a new home directory, and no terminal."""
 
@@ -34,7 +38,9 @@ class Site:
         self._lab, self._place, self._repository = lab, place, place / "repository"
         self._inventory = json.loads(subprocess.check_output((LAB, "inventory", "--name", lab.name)))
         self._login = next(iter(self._inventory["_meta"]["hostvars"].values()))
-        self.secrets = {"SSH_KEY": Path(self._login["ansible_ssh_private_key_file"]).read_text()}
+        self._key = {"SSH_KEY": Path(self._login["ansible_ssh_private_key_file"]).read_text()}
+        self.secrets = dict(self._key)
+        """The variables of the jobs on main. A pull request's plan gets only the SSH key."""
         (place / "bin").mkdir()
         (place / "bin/kubeboot").write_text(
             f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m kubeboot "$@"\n'
@@ -52,10 +58,7 @@ class Site:
         cluster |= {name: CLUSTER[name] for name in ("apiVersion", "kind", "complete", "addonTemplates")}
         cluster["ssh"] = CLUSTER["ssh"] | {"user": self._login["ansible_user"]}
         cluster["artifacts"] = self._inventory["all"]["vars"]["kubeboot_cluster"]["artifacts"]
-        cluster["hosts"] = [
-            {"name": each.name, "address": each.address, "role": each.role.replace("_", "-")}
-            for each in self._lab.machines
-        ]
+        cluster["hosts"] = list(map(host_entry, self._lab.machines))
         keys = (
             (m.address, m.run("cat", "/etc/ssh/ssh_host_ed25519_key.pub").out) for m in self._lab.machines
         )
@@ -116,7 +119,8 @@ class Site:
 
     def _run_job(self, name: str, checkout: Path, code: int = 0) -> Done:
         (step,) = (each for each in _JOBS[name]["steps"] if re.search("(?m)^kubeboot ", each.get("run", "")))
-        return self._run_step({**step, "env": self.secrets if "env" in step else {}}, checkout, code)
+        variables = {"validate": {}, "plan": self._key, "up": self.secrets}[name]
+        return self._run_step({**step, "env": variables}, checkout, code)
 
     def _run_step(self, step: dict[str, Any], checkout: Path, code: int) -> Done:
         home, script, began = checkout.with_name("home"), checkout.with_name("step"), time.monotonic()

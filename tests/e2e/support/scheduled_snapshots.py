@@ -19,7 +19,6 @@ def start_s3(machine: Machine) -> dict[str, str]:
     machine.put("/root/s3.pem", identity.certificate + identity.key)
     machine.put("/root/ca", tls.authority("s3").certificate)
     machine.put("/root/s3.py", Path(s3.__file__).read_bytes())
-    machine.host.write(CREDENTIALS, s3.CREDENTIALS.encode(), 0o600)
     machine.run("mkdir", BUCKET)
     machine.run("systemd-run", "--unit=s3", "python3", "/root/s3.py", "9000", BUCKET, "/root/s3.pem")
     return {"endpoint": "https://127.0.0.1:9000", "bucket": "etcd", "region": s3.REGION, "caFile": "/root/ca"}
