@@ -56,6 +56,7 @@ nav:
   - Configure:
       - changing.md
       - git.md
+      - pools.md
       - applications.md
       - addresses.md
       - pod-network.md
