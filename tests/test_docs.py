@@ -62,7 +62,8 @@ def test_every_field_has_a_description_and_no_description_is_unused() -> None:
         if field not in ("apiVersion", "kind")
     }
     assert all(config_schema.describe_field(model, field) for model, field in fields)
-    assert {tuple(key.split(".")) for key in config_schema.DESCRIPTIONS} <= fields
+    inherited = {("MachineSettings", field) for model, field in fields if model == "Pool"}
+    assert {tuple(key.split(".")) for key in config_schema.DESCRIPTIONS} <= fields | inherited
 
 
 def test_the_reference_names_every_field() -> None:

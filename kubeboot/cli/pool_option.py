@@ -21,5 +21,5 @@ def placed(spec: ClusterSpec, names: tuple[str, ...] = (), *, is_claim: bool = F
     from kubeboot.config.spec import Placement
 
     for problem in pool_members.check_chosen(names):
-        raise errors.UsageProblem(f"--pool: {problem.message}", hint=str(problem.fix or "correct the name"))
+        raise errors.UsageProblem(problem.message, hint=str(problem.fix or "correct the name"))
     return spec.placed(Placement(claimed=names) if is_claim else Placement(bool(names or spec.pools), names))

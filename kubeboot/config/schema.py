@@ -209,7 +209,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "MachineSettings.kubelet": "fields of KubeletConfiguration, which override the cluster's",
     "MachineSettings.sysctls": "kernel parameters, such as `vm.max_map_count`",
     "MachineSettings.modules": "kernel modules to load, also after a reboot",
-    "MachineSettings.packages": "packages to install, which needs `--install-packages`",
+    "MachineSettings.packages": "packages to install, with `kubeboot up --install-packages`",
     "MachineSettings.services": "systemd units to enable and start",
     "MachineSettings.files": "files to write",
     "Pool.labels": "labels of the pool's Nodes",

@@ -83,7 +83,7 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
     """Return the settings that the cluster will have. Raise ConfigInvalid if they are not allowed."""
     spec, own = _resolve_cluster(request, cluster), request.spec.placement
     for problem in pool_members.check_known((), (*own.listed, *own.claimed), spec.pools):
-        raise errors.ConfigInvalid(f"--pool: {problem.message}", hint=str(problem.fix), reason="KB_POOL")
+        raise errors.ConfigInvalid(problem.message, hint=str(problem.fix), reason="KB_POOL")
     return spec
 
 

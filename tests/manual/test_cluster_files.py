@@ -74,4 +74,6 @@ def _validate(text: str, site: Path) -> None:
     (site / "cluster.yaml").write_text(text)
     with contextlib.chdir(site.parent):
         ran = run("config", "validate", f"{site.name}/cluster.yaml")
-    assert (ran.code, ran.err) == (0, f"{site.name}/cluster.yaml: valid\n"), text
+    *warnings, last = ran.err.splitlines()
+    assert (ran.code, last) == (0, f"{site.name}/cluster.yaml: valid"), text
+    assert not warnings or "locked: true" in text, warnings  # The lock file here is empty.

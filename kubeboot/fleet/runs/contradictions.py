@@ -33,7 +33,7 @@ def _of_host(number: int, machine: Machine, problem: Problem) -> Problem:
 def _pools_as_names(spec: ClusterSpec, inventory: Inventory) -> Iterator[Problem]:
     for number, machine in enumerate(inventory.machines):
         if machine.name in spec.pools and machine.name not in pools.IMPLICIT and machine.placement.is_listed:
-            message = "a pool has the same name, so --limit could not tell them apart"
+            message = "a pool has the same name, so a selection of machines could not tell them apart"
             yield _of_host(number, machine, Problem(("name",), message, "rename the pool"))
 
 
