@@ -44,7 +44,7 @@ POOLS = {
         "services": [AGENT],
         "files": [{"path": AGENT_FILE, "content": "storage\n", "restart": AGENT}],
         "maxUnavailable": 1,
-        "healthCheck": 'echo "$KUBEBOOT_MACHINE" >>checked',
+        "healthCheck": 'echo "$KUBEBOOT_MACHINE" >>~/checked',
     },
     "small": {
         "labels": {"size": "small"},
@@ -252,7 +252,7 @@ def test_the_printed_file_of_the_cluster_has_an_empty_plan(site: Site) -> None:
 
 
 def test_a_pool_is_rebooted_after_its_check_and_keeps_its_settings(lab: Lab, site: Site, cp: Machine) -> None:
-    site.run("kubeboot os reboot --limit storage --config site/cluster.yaml\ngrep -x worker-2 checked")
+    site.run("kubeboot os reboot --limit storage --config site/cluster.yaml\ngrep -x worker-2 ~/checked")
     with Lab.connected(lab.name) as again:
         require_pool(cp, again["worker-2"], IN_STORAGE)
     assert "Drift" not in site.run("kubeboot doctor --config site/cluster.yaml || true").out
@@ -265,3 +265,12 @@ def test_reset_leaves_the_machine_as_it_was(lab: Lab, before: dict[str, str]) ->
         assert sysctl(machine, KEEPALIVE) == IN_SMALL["keepalive"]
         # Whatever else is in /run went with the reboot.
         assert [line for line in difference(before, snapshot(machine)) if "- files: /run/" not in line] == []
+
+
+def test_a_machine_that_joins_by_itself_only_claims_its_pool(lab: Lab, cp: Machine) -> None:
+    kubectl(cp, "delete", "node", "worker-2", "--ignore-not-found")
+    command = cp.run("kubeboot", "token", "create", "--print-join-command").out.split()
+    with Lab.connected(lab.name) as again:
+        said = again["worker-2"].run(*command, "--pool", "storage").err
+        assert AGENT_FILE in said and STORAGE_LABEL in said
+        require_pool(cp, again["worker-2"], IN_STORAGE | {"labels": set(), "file": "original\n"})
