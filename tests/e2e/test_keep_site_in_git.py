@@ -7,6 +7,7 @@ share the test host's kernel.
 from __future__ import annotations
 
 import re
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -252,6 +253,9 @@ def test_the_printed_file_of_the_cluster_has_an_empty_plan(site: Site) -> None:
 
 
 def test_a_pool_is_rebooted_after_its_check_and_keeps_its_settings(lab: Lab, site: Site, cp: Machine) -> None:
+    # This stands in for the firmware.
+    restart = ("docker", "update", "--restart=always", f"kubeboot-{lab.name}-worker-2")
+    subprocess.run(restart, check=True)
     site.run("kubeboot os reboot --limit storage --config site/cluster.yaml\ngrep -x worker-2 ~/checked")
     with Lab.connected(lab.name) as again:
         require_pool(cp, again["worker-2"], IN_STORAGE)
