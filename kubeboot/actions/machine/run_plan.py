@@ -144,8 +144,7 @@ def interruptible(emit: Emit) -> Iterator[threading.Event]:
             stop.set()
             emit(STOPPING)
         elif signal.SIGINT in received:
-            emit(STOPPED)
-            os._exit(errors.Interrupted.exit_code)
+            _exit(emit)
 
     previous = {number: signal.signal(number, interrupt) for number in (signal.SIGINT, signal.SIGTERM)}
     try:
@@ -154,3 +153,18 @@ def interruptible(emit: Emit) -> Iterator[threading.Event]:
     finally:
         for number, handler in previous.items():
             signal.signal(number, handler)
+
+
+@contextmanager
+def cancellable(emit: Emit) -> Iterator[None]:
+    """SIGTERM ends a dry run at once, because it has nothing to finish, and waits could delay it."""
+    previous = signal.signal(signal.SIGTERM, lambda number, frame: _exit(emit))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+
+
+def _exit(emit: Emit) -> None:
+    emit(STOPPED)
+    os._exit(errors.Interrupted.exit_code)

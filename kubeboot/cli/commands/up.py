@@ -141,12 +141,13 @@ def _preview(
     ctx: click.Context, fleet: Fleet, out: str | None = None, reviewed: ReviewedPlan | None = None
 ) -> PlanResult:
     """Print the plan, and save it in the file `out` unless it fails."""
+    from kubeboot.actions.machine.run_plan import cancellable
     from kubeboot.cli.output import plan_summary
     from kubeboot.fleet.up import plan as fleet_plan
     from kubeboot.fleet.up import reviewed_plan
 
     runtime = current_runtime(ctx)
-    with command_output.open_output(ctx, dry_run=True) as feed:
+    with command_output.open_output(ctx, dry_run=True) as feed, cancellable(feed):
         summary = plan_summary.Summary(runtime, feed)
         result = fleet_plan.plan(fleet.options, summary.emit, fleet.prompter, reviewed)
     if result.upgrade and runtime.settings.output == "text":

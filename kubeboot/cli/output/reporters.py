@@ -113,7 +113,7 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
     reporter = choose_reporter(runtime, dry_run=dry_run)
     if not runtime.settings.json:
         reporter = _for_reading(runtime, reporter, is_plan=dry_run)
-    stopped = errors.Interrupted("interrupted during a step", hint="run the same command again to resume")
+    stopped = errors.Interrupted("interrupted", hint="run the same command again; finished steps are kept")
     abandon = functools.partial(runtime.report_error, stopped)
     opened = EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt, runtime.decisions.append, abandon)
     runtime.pause_output, runtime.is_dry_run = opened.pause, dry_run
