@@ -163,6 +163,8 @@ class _Findings:
     def __init__(self, examined: Examined) -> None:
         self._request, self._cluster = examined.request, examined.found.cluster
         self._emit = examined.runner.emit
+        self.repairs_first = bool(examined.found.verdict.down) or examined.needs_mending
+        """Whether `up` begins with a repair, so that a step may be blocked only until then."""
         self._seen: set[tuple[str, str, str]] = set()
         self._steps: list[StepFinished] = []
         self.disruptions: list[Disruption] = []
@@ -368,8 +370,7 @@ def _report(run: FleetRun, preview: Preview, found: _Findings) -> None:
         run.runner.emit(decision)
     if not result.changed:
         result = dataclasses.replace(result, state="ok")
-    # While a server is down, a step may be blocked only until the run has repaired that server.
-    blocked = None if run.verdict.down else next((s for s in preview.steps if s.state == "blocked"), None)
+    blocked = None if found.repairs_first else next((s for s in preview.steps if s.state == "blocked"), None)
     if cause := preview.refusal or blocked:
         message = _BLOCKED.format(cause.step) if cause is blocked else _REFUSED
         result = dataclasses.replace(
