@@ -108,6 +108,7 @@ addonTemplates:
 node:
   labels: {}
   kubeletExtraArgs: []
+pools: {}
 ssh:
   options: {}
 hosts: []

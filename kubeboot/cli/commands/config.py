@@ -19,7 +19,7 @@ from kubeboot.config import layers
 @click.group(
     cls=Group,
     help="print, validate and describe the configuration",
-    examples=("kubeboot config print --defaults > defaults.yaml", "kubeboot config validate cluster.yaml"),
+    examples=("kubeboot config validate cluster.yaml", "kubeboot config print --defaults > defaults.yaml"),
 )
 def config() -> None:
     """Do nothing; the subcommands do the work."""
@@ -30,8 +30,8 @@ def config() -> None:
     help="print the effective configuration, with all defaults",
     outputs=("yaml", "json"),
     examples=(
+        "kubeboot config print --config cluster.yaml        # fill in the defaults for omitted fields",
         "kubeboot config print --defaults > defaults.yaml",
-        "kubeboot config print cluster.yaml                 # fill in the defaults for omitted fields",
         "kubeboot config print --effective                  # also include the files that it refers to",
         "kubeboot config print --running cluster.yaml       # the complete file of that cluster",
         "kubeboot config print --from ops@10.0.0.11         # the same, through one control plane",

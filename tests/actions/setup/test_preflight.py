@@ -8,7 +8,7 @@ from kubeboot import errors
 from kubeboot.actions.setup import preflight
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.output import text
-from kubeboot.engine.events import Event, Notice
+from kubeboot.engine.events import Event, Notice, PredictedRefusal
 from kubeboot.preflight.model import Finding
 
 SWAP = Finding("Swap", "swap is on", "swapoff -a", host="cp-1")
@@ -17,7 +17,7 @@ SWAP = Finding("Swap", "swap is on", "swapoff -a", host="cp-1")
 def test_a_dry_run_warns_of_findings_that_would_stop_a_real_run() -> None:
     told: list[Event] = []
     preflight.raise_for_findings((SWAP,), told.append, dry=True)
-    assert told == [Notice("warning", "Swap: swap is on; swapoff -a", "cp-1")]
+    assert told == [PredictedRefusal("warning", "Swap: swap is on; swapoff -a", "cp-1")]
     with pytest.raises(errors.PreflightFailed):
         preflight.raise_for_findings((SWAP,), told.append)
 

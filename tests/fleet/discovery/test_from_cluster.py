@@ -115,6 +115,8 @@ FILES = {
     **{f"Hooks.{name}": LEFT_OUT for name in Hooks.model_fields},
     "SshOptions.keyFile": LEFT_OUT,
     "SshDefaults.keyFile": LEFT_OUT,
+    "MachineFile.fromFile": LEFT_OUT,
+    "MachineFile.path": OF_MACHINES,
     "ClusterSpec.registryCredentialsFile": OF_MACHINES,
     "Registry.caFile": OF_MACHINES,
     **{f"ExternalEtcd.{name}": OF_MACHINES for name in ("caFile", "certFile", "keyFile")},

@@ -24,6 +24,7 @@ from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.fleet.discovery.moved_together import MovedTogether
 from kubeboot.fleet.discovery.survey import Survey
 from kubeboot.fleet.runs import machine_changes, moves
+from kubeboot.fleet.runs.disruptions import Disruptions
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import update
@@ -139,13 +140,8 @@ def test_a_move_is_detected_from_the_node_or_api_server_address(
 def test_machines_that_have_moved_are_changed_first() -> None:
     changes = {name: task(name, *former) for name, former in {"cp-1": (), "cp-2": (), "cp-3": (OLD,)}.items()}
     lead: Any = SimpleNamespace(lead=SimpleNamespace(name="cp-2"))
-    assert [
-        [each.name for each in wave] for wave in update._waves(lead, changes, {}, (), lambda node: False, ())
-    ] == [
-        ["cp-3"],
-        ["cp-2"],
-        ["cp-1"],
-    ]
+    waves = update._waves(lead, changes, {}, (), Disruptions(cast(Any, None), cast(Any, None), "cp-2"), {})
+    assert [[each.name for each in wave] for wave in waves] == [["cp-3"], ["cp-2"], ["cp-1"]]
 
 
 def test_a_control_plane_without_an_api_server_has_no_advertise_address() -> None:
