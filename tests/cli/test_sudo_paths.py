@@ -75,7 +75,7 @@ def test_results_errors_json_and_help_have_full_paths(acts: Actions, tmp_path: P
 
 
 def test_a_workstation_prints_full_paths_after_it_has_seen_such_a_machine(tmp_path: Path) -> None:
-    def up(options: FleetOptions, emit: object, prompter: connect.OpenHost) -> None:
+    def up(options: FleetOptions, emit: object, prompter: connect.OpenHost, reviewed: None) -> None:
         with (
             pytest.MonkeyPatch.context() as patch,
             connect.Connector(lambda event: None, prompter) as connector,

@@ -170,7 +170,8 @@ def test_the_endpoint_does_not_move_without_all_workers(command: str) -> None:
 @pytest.mark.parametrize("command", ["up", long("up --yes --limit cp-1")])
 def test_a_machine_stays_in_the_record_until_it_is_removed(command: str, is_earlier: bool) -> None:
     centre = created(PLAIN, is_earlier=is_earlier)
-    assert "w-2" in named(run(centre, command, "cp-1 w-1").require_success())
+    skipping = run(centre, command, "cp-1 w-1")
+    assert "w-2" in named(skipping) and skipping.code == (0 if "--limit" in command else 1)
     run(centre, "up --yes", "cp-1 w-1").require_success()
     assert running(centre) == nodes(centre) == set(stored(centre)) == {"cp-1", "w-1"}
     assert centre.cluster_of("cp-1").get("validatingadmissionpolicies", "kubeboot-removed-w-2")

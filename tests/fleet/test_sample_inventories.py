@@ -70,7 +70,8 @@ def own_balancers() -> tuple[ClusterSpec, Inventory]:
 
 def planned(found: tuple[ClusterSpec, Inventory]) -> dict[str, list[StepFinished]]:
     told: list[Event] = []
-    result = fleet_plan.plan(FleetOptions(*found), told.append, opened)  # type: ignore[arg-type]
+    options = FleetOptions(*found, ignore_preflight=frozenset({"all"}))  # The machines have no programs.
+    result = fleet_plan.plan(options, told.append, opened)  # type: ignore[arg-type]
     assert {host.state for host in result.hosts} == {"drift"}, result.hosts
     steps = [event for event in told if isinstance(event, StepFinished)]
     return {m.name: [step for step in steps if step.host == m.name] for m in found[1].machines}

@@ -220,7 +220,7 @@ SAMPLES = (
     ({"name": "v", "host_path": "/v", "mount_path": "/v"},), ({"key": "v", "effect": "NoExecute"},),
     ({"host": "v"},), ({"target": "etcd", "patch": "{}"},), {"endpoint": "https://v", "bucket": "v"},
     ({"issuer_url": "https://v", "audiences": ("v",)},), "00000000-0000-4000-8000-000000000000", "removed",
-    "RSA-3072", {"vxlan": 4789},
+    "RSA-3072", {"vxlan": 4789}, {"playbook": "site.yml"},
 )  # fmt: skip
 """For every configuration field, at least one of these values is valid."""
 
