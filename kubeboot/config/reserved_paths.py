@@ -19,7 +19,7 @@ _NAMES: Mapping[str, str] = {
     "/etc/modules-load.d": "*kubeboot*",
     "/etc/sysctl.d": "*kubeboot* 99-zzz-override_cilium.conf",
     "/etc/systemd": "logind.conf.d/99-kubelet.conf",
-    "/etc/systemd/system": "kubeboot-*.service kubeboot-*.timer kubeboot-*.path containerd.service "
+    "/etc/systemd/system": f"kubeboot-*.service kubeboot-*.timer kubeboot-*.path {containerd.UNIT} "
     "kubelet.service *.wants *.d/10-kubeboot* kubelet.service.d/10-kubeadm.conf *.d/??-adopted.conf",
     containerd.CONFIG_DIR: "config.toml kept-by-kubeboot",
     KUBERNETES_DIR: "admin.conf super-admin.conf kubelet.conf bootstrap-kubelet.conf controller-manager.conf "
@@ -35,7 +35,7 @@ _NAMES: Mapping[str, str] = {
     "config.yaml.d/30-search-domains.conf",
     "/opt/cni/bin": "bridge flannel host-local loopback portmap cilium-cni kubeboot-*",
     "/usr/local": "lib/kubeboot",
-    "/usr/local/bin": "containerd containerd-shim-runc-v2 crictl ctr kubeboot kubectl kubelet runc",
+    "/usr/local/bin": f"containerd {containerd.SHIM}-runc-v2 crictl ctr kubeboot kubectl kubelet runc",
     "/var/lib": "cni containerd etcd kubeboot kubeboot-* systemd/timers",
     "/var/log": "containers kubeboot pods",
 }

@@ -27,6 +27,7 @@ from kubeboot.fleet.up import apply as up_apply
 from kubeboot.fleet.up import plan
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.bootstrap import discovery
+from kubeboot.paths import POOL_RECORD
 from kubeboot.pki import build
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import Check
@@ -186,7 +187,11 @@ class Site:
         for name, world in self.worlds.items():
             host = world.host
             host.known_facts = dataclasses.replace(
-                host.facts(), machine_id=name, joined=kubeconfig.PATH in host.files, clock=time.time()
+                host.facts(),
+                machine_id=name,
+                joined=kubeconfig.PATH in host.files,
+                clock=time.time(),
+                pool_record=(host.read(POOL_RECORD) or b"").decode().strip(),
             )
         with timeouts.scaled_by(self.timeout_scale), contextlib.ExitStack() as stack:
             for where, attribute, stand_in in (

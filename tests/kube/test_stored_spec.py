@@ -22,6 +22,7 @@ PLANTED = {
     "hosts": [{"name": "planted", "role": "control-plane"}],
     "node": {"name": "planted"},
     "addons": {"planted": {}},
+    "pools": {"all": {"packages": ["planted"]}},
     "addonTemplates": {"inline": {"planted": {"description": {}, "objects": ""}}},
     "clusterID": "00000000-0000-0000-0000-000000000000",
 }

@@ -92,7 +92,12 @@ def _state_of_new(values: str) -> states.State:
 
 def _without_endpoints(cluster: Cluster) -> states.State:
     """Clients may still use a former endpoint, so certificates keep its name."""
-    return {part: _ENDPOINT.sub("", text) for part, text in states.read(cluster).items()}
+    return {part: _ENDPOINT.sub("", _in_order(part, text)) for part, text in states.read(cluster).items()}
+
+
+def _in_order(part: str, text: str) -> str:
+    """The stored settings have the keys of a component's document in the order in which they were added."""
+    return "\n".join(sorted(text.splitlines())) if "kubeboot-config" in part else text
 
 
 def require_equal(*files: Values) -> None:

@@ -36,6 +36,8 @@ WORKER_NODE = {"node.labels", "node.taints"}
 """A join token may not change these on a Node that exists."""
 STAYS = {"networking.blockMetadata"}
 """Only `false` lifts the block, because the user data's secrets may have no copy on the machine."""
+NEVER_EMPTY = {"node.taints", "networking.metadataAddresses"}
+"""An empty list is not their default."""
 Apply = Callable[[Site, Said], None]
 
 
@@ -113,7 +115,7 @@ def test_every_setting_can_be_reverted(apply: Apply, seed: int) -> None:
     names = sorted(first | WORKER_NODE if apply is by_up else second - WORKER_NODE)
     before = picture(site)
     apply(site, document({name: VALUES[name] for name in names}))
-    lists = {name for name in names if isinstance(VALUES[name], list)} - {"node.taints"}
+    lists = {name for name in names if isinstance(VALUES[name], list)} - NEVER_EMPTY
     undone = document({name: chance.choice(([], None)) if name in lists else None for name in names})
     apply(site, undone)
     assert differing(before, picture(site)) == {}

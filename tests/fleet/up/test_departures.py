@@ -32,9 +32,9 @@ def created(machines: str) -> DataCentre:
     return _created(machines).fork()
 
 
-def finish(centre: DataCentre, machines: Any, **settings: Any) -> Result:
+def finish(centre: DataCentre, machines: Any, flags: str = "", **settings: Any) -> Result:
     """Run `up`, and check that nothing is left for a timer or a second run."""
-    result = up(centre, machines, **settings).require_success()
+    result = up(centre, machines, flags, **settings).require_success()
     names = machines.split() if isinstance(machines, str) else machines
     planes = {centre[name].address for name in names if "kube-apiserver" in centre[name].programs}
     for name in names:
@@ -72,7 +72,8 @@ def test_one_run_replaces_the_endpoint(before: str, after: Any) -> None:
     centre = created(before)
     planned = centre.run(f"plan --config {centre.config(after)}")
     assert planned.code == 10 and "would refuse" not in planned.text
-    finish(centre, after)
+    leaving = ",".join(name for name in before.split() if name not in after)
+    finish(centre, after, f"--remove {leaving}" if "," in leaving else "")
 
 
 @pytest.mark.parametrize("seed", [0, *map(long, range(1, 6))])
@@ -82,8 +83,11 @@ def test_random_replacements_are_complete(seed: int) -> None:
     settings = {"loadBalancer": {"virtualIP": {"address": "192.0.2.200"}}} if seed > 3 else {}
     centre, numbers = DataCentre(), {kind: [1] for kind in kinds}
     for _ in range(4):
+        before = {f"{kind}-{n}" for kind in kinds for n in numbers[kind]}
         numbers = {k: sorted({chance.choice(old), chance.randint(1, 4)}) for k, old in numbers.items()}
-        finish(centre, " ".join(f"{kind}-{n}" for kind in kinds for n in numbers[kind]), **settings)
+        after = [f"{kind}-{n}" for kind in kinds for n in numbers[kind]]
+        leaving = ",".join(sorted(before - {*after}))
+        finish(centre, " ".join(after), leaving and f"--remove {leaving}", **settings)
 
 
 @pytest.mark.parametrize("after", ["cp-1 cp-2 w-1", "cp-2 w-1", DEMOTED])

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot.cli.commands import upgrade as command
+from kubeboot.cli.output import upgrade_plan
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs.staged_run import Stage
@@ -22,8 +22,8 @@ from kubeboot.kube.records.upgrade_record import Upgrade
 def test_only_a_minor_upgrade_links_to_the_urgent_upgrade_notes(target: str, has_notes: bool) -> None:
     plan = UpgradePlan("v1.36.8", target, (VersionChange("kubelet", ("v1.36.8",), target),), (), ())
     page = "https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGELOG-1.37.md#urgent-upgrade-notes"
-    assert command._plan_data(plan)["notes"] == (page if has_notes else "")
-    assert (f"read before you upgrade: {page}" in command._plan_text(plan)) is has_notes
+    assert upgrade_plan.to_data(plan)["notes"] == (page if has_notes else "")
+    assert (f"read before you upgrade: {page}" in upgrade_plan.describe(plan)) is has_notes
 
 
 @pytest.mark.parametrize(("phase", "counts"), [("Running", True), ("Succeeded", False), ("Failed", False)])
@@ -36,7 +36,7 @@ def test_a_plan_over_two_minors_names_both_and_the_notes_of_both() -> None:
     stage = Stage(lambda: None, "copy images", ("cp-1",))
     change = VersionChange("kubelet", ("v1.35.12",), "v1.37.3")
     plan = UpgradePlan("v1.35.12", "v1.37.3", (change,), (stage,), (), ("v1.36.8",))
-    data, text = command._plan_data(plan), command._plan_text(plan)
+    data, text = upgrade_plan.to_data(plan), upgrade_plan.describe(plan)
     assert [step["to"] for step in data["steps"]] == ["v1.36.8", "v1.37.3"]
     assert data["notes"] == data["steps"][-1]["notes"] != data["steps"][0]["notes"]
     assert "stages, for v1.36.8 and then for v1.37.3:\n  1. copy images: cp-1" in text
