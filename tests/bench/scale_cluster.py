@@ -37,7 +37,7 @@ class Cost:
     bytes: int
     seconds: int
     memory: int
-    cpu: int
+    cpu: float
     batches: list[int]
     evictions: int
     lines: int
@@ -88,7 +88,7 @@ class Cluster:
         centre, traffic = self._centre, Traffic(self.applications)
         centre.copy_directory()
         gc.freeze()
-        gc.set_threshold(50_000, 20, 20)  # as in kubeboot.cli.main, which affects both memory and time
+        gc.set_threshold(300_000, 10, 10)  # as in kubeboot.cli.main, which affects both memory and time
         memory, cpu, began = _memory("VmRSS"), time.process_time(), centre.now
         try:
             with _timing(), scale_ssh.pooled(), traffic.counted():
@@ -103,7 +103,7 @@ class Cluster:
             traffic.bytes.total(),
             round(centre.now - began),
             _memory("VmHWM") - memory,
-            round(time.process_time() - cpu),
+            round(time.process_time() - cpu, 1),
             traffic.batches,
             self.applications.evictions,
             len(result.text.splitlines()),
