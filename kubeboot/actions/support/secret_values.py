@@ -19,6 +19,9 @@ _HEAD = re.compile(
     rf"""(?:[ \t]*[=:][ \t]*|(?(option)(?:[ \t]+|,\s*)|(?!)))(?P<quote>{_QUOTE})?""",
     re.IGNORECASE,
 )
+_NAME_END = re.compile(rf"""(?:{NAMES})(?=[\s"'\\=:,])""", re.IGNORECASE)
+_BEFORE_NAME_END = re.compile(r"""[\w.-]*[\s"'\\=:]*(?:eman-*)?["'\\]*""", re.IGNORECASE)
+"""Matches backwards at least as far as a `_HEAD` can begin."""
 _ANY_QUOTE = re.compile(r"""(\\{0,63})(["'])""")
 _MULTILINE = 4096
 """The longest quoted value; a quote that is not closed within this many characters does not count as one."""
@@ -37,12 +40,23 @@ _IN_URL = re.compile(r"""(://)(?:[^\s/@:"']*:(?:\\.|[^\s"\\]){0,512}|[^\s/@"']{1
 def hide_values(text: str) -> str:
     """Return the text without values whose names suggest a secret, and without credentials in URLs."""
     text = _IN_URL.sub(rf"\1{HIDDEN}@", text) if "@" in text else text
-    parts, position = [], 0
-    while head := _HEAD.search(text, position):
+    parts, position, backwards = [], 0, text[::-1]
+    while head := _next_head(text, backwards, position):
         end = _end(text, head)
         parts += [text[position : head.end()], HIDDEN if end > head.end() else ""]
         position = max(end, head.end())
     return "".join([*parts, text[position:]])
+
+
+def _next_head(text: str, backwards: str, position: int) -> re.Match[str] | None:
+    """Like `_HEAD.search`, but many times faster, because it tries only the places before a name's end."""
+    while end := _NAME_END.search(text, position):
+        earliest = len(text) - _matched(_BEFORE_NAME_END, backwards, len(text) - end.start())
+        for start in range(max(earliest, position), end.start() + 1):
+            if head := _HEAD.match(text, start):
+                return head
+        position = end.start() + 1
+    return None
 
 
 def _end(text: str, head: re.Match[str]) -> int:
