@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from kubeboot import errors
+from kubeboot.pki import rsa_numbers
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
@@ -84,16 +85,18 @@ def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
     return next((each.value for each in extensions(certificate) if isinstance(each.value, kind)), None)
 
 
-@functools.lru_cache(maxsize=32)  # Validating an RSA key takes about 40 ms.
+@functools.lru_cache(maxsize=32)
 def private_key(data: bytes) -> PrivateKey:
     """Return the first RSA or ECDSA private key. Raise ValueError if there is none."""
     for block in blocks(data, "PRIVATE KEY"):
         try:
-            key = serialization.load_pem_private_key(block, None)
+            key = serialization.load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
         except TypeError:
             raise ValueError("the private key is encrypted") from None
         except UnsupportedAlgorithm:
             continue
+        if isinstance(key, rsa.RSAPrivateKey):
+            rsa_numbers.require_consistent(key)
         if isinstance(key, PrivateKey):
             return key
     raise ValueError("no RSA or ECDSA private key")

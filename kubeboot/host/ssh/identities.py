@@ -15,10 +15,13 @@ from pathlib import Path
 
 import paramiko
 from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import rsa
 from paramiko.agent import AgentSSH
 from paramiko.pkey import PublicBlob
 
 from kubeboot.host.ssh.client_config import Settings
+from kubeboot.pki import rsa_numbers
 
 CERTIFICATE = "-cert.pub"
 _DEFAULTS = tuple(f"~/.ssh/id_{kind}" for kind in ("ed25519", "ecdsa", "rsa"))
@@ -181,14 +184,25 @@ def _is_same_key(key: bytes, other: bytes) -> bool:
 
 @functools.lru_cache(maxsize=64)
 def _read_private_key(file: Path, mtime: int, passphrase: str | None) -> paramiko.PKey:
-    """Cached for all machines, because checking an RSA key takes 40 ms. `mtime` changes with the file."""
+    """Cached for all machines, because decrypting a key is slow. `mtime` changes with the file."""
     try:
-        return paramiko.PKey.from_path(file, None)
+        return _read_rsa_key(file.read_bytes()) or paramiko.PKey.from_path(file, None)
     except (paramiko.PasswordRequiredException, TypeError):  # it is encrypted
         try:
             return paramiko.PKey.from_path(file, (passphrase or "").encode())  # type: ignore[arg-type]
         except (paramiko.SSHException, ValueError, TypeError):
             raise _Locked from None
+
+
+def _read_rsa_key(data: bytes) -> paramiko.RSAKey | None:
+    """Return None for another kind of key. paramiko would test the primes twice, which ssh never does."""
+    is_openssh = data.startswith(_PEM_HEADER + b"OPENSSH")
+    load = serialization.load_ssh_private_key if is_openssh else serialization.load_pem_private_key
+    key = load(data, None, unsafe_skip_rsa_key_validation=True)
+    if not isinstance(key, rsa.RSAPrivateKey):
+        return None
+    rsa_numbers.require_consistent(key)
+    return paramiko.RSAKey(key=key)
 
 
 class _Locked(Exception):
