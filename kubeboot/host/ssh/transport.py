@@ -18,6 +18,7 @@ from kubeboot.host.ssh import errors as ssh_errors
 from kubeboot.host.ssh import host_keys
 from kubeboot.host.ssh.hop import Hop, hops
 from kubeboot.host.ssh.login import Login
+from kubeboot.host.ssh.watchdog import Watchdog
 
 _RETRY_HINT = "check that the machine is running, then run the same command again"
 
@@ -283,20 +284,20 @@ def ordered(channel: paramiko.Channel) -> paramiko.Channel:
     return channel
 
 
-@contextlib.contextmanager
-def close_after(connection: paramiko.Transport | Hop, seconds: float) -> Iterator[None]:
+_WATCHDOG = Watchdog()
+
+
+def close_after(
+    connection: paramiko.Transport | Hop, seconds: float
+) -> contextlib.AbstractContextManager[None]:
     """Close the connection if the block takes longer.
 
     paramiko waits without a limit for a socket that nobody reads from, with a lock that all threads need, for
     the reply to an exec request, and for some parts of a login.
     """
-    timer = threading.Timer(seconds, close_hops if isinstance(connection, Hop) else hang_up, (connection,))
-    timer.daemon = True
-    timer.start()
-    try:
-        yield
-    finally:
-        timer.cancel()
+    return _WATCHDOG.watching(
+        seconds, lambda: close_hops(connection) if isinstance(connection, Hop) else hang_up(connection)
+    )
 
 
 def hang_up(transport: paramiko.Transport) -> None:
