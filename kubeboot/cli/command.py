@@ -14,7 +14,7 @@ from click.core import ParameterSource
 from kubeboot import errors, printable
 from kubeboot.cli import node_commands, variables
 from kubeboot.cli.advice import Advice
-from kubeboot.cli.effects import BRIEF, EFFECTS, PREVIEWS, THOROUGH, Effect
+from kubeboot.cli.effects import BRIEF, EFFECTS, PREVIEWS, READ_ONCE, THOROUGH, Effect
 from kubeboot.cli.runtime import current_runtime
 
 _CONTEXT = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
@@ -208,7 +208,7 @@ class Command(_WithHelp):
         with contextlib.ExitStack() as stack:
             stack.enter_context(retries.command(is_brief=name in BRIEF))
             stack.enter_context(waiting.printed_by(current_runtime(ctx).say_safely))
-            if EFFECTS.get(name) is Effect.NOTHING:
+            if EFFECTS.get(name) is Effect.NOTHING or name in READ_ONCE:
                 stack.enter_context(read_only.scope(is_thorough=name in THOROUGH))
             if EFFECTS.get(name) is Effect.CLUSTER or name in PREVIEWS:
                 stack.enter_context(formats.changing())

@@ -43,6 +43,9 @@ PREVIEWS = frozenset({"plan", "upgrade plan"})
 THOROUGH = PREVIEWS | {"doctor"}
 """The commands without an effect that examine whole machines, including their keys."""
 
+READ_ONCE = frozenset({"support"})
+"""The commands that write a local file, but change no machine and wait for nothing."""
+
 BRIEF = frozenset({"status", "doctor", "etcd status", "support"})
 """The commands that report an outage, and therefore do not wait for its end."""
 

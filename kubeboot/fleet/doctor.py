@@ -180,7 +180,8 @@ def collect_parts(
 
     def collect(machine: ConnectedMachine) -> tuple[dict[str, str], list[str]]:
         api = cluster_access.lazy_api(machine.host, (ADMIN_CONF, KUBELET_CONF), dialler=machine.host.dial)
-        return archive.collect_parts(machine.host, api, at, log.SYSTEM_DIRECTORY)
+        read_only.ahead(machine.host.containers, machine.host.images)  # A hanging runtime stops no batch.
+        return archive.collect_parts(machine.view(), api, at, log.SYSTEM_DIRECTORY)
 
     with connect.Connector(lambda event: None, opener) as connector:
         done, failed = _read_all(connector, inventory.select(limit), collect)

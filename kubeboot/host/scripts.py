@@ -86,7 +86,7 @@ def unit(name: str) -> Query[Unit]:
         properties, _, environ = out.partition(b"ENVIRON\n")
         return parse.unit(name, parse.properties(properties), environ)
 
-    return Query(sh("unit", shell_read.UNIT, name, UNIT_PROPERTIES), answer)
+    return Query(sh("unit", shell_read.UNIT, UNIT_PROPERTIES, name), answer)
 
 
 def has_module(name: str) -> Query[bool]:

@@ -79,6 +79,10 @@ def looked(argv: tuple[str, ...], stdin: bytes = b"") -> Answer:
     """Return the result of the command on this computer, where it runs only once."""
     if argv[2:3] == (read.UNIT,):
         return Answer(0, NO_UNIT)
+    if argv[2:3] == (read.UNIT_MANY,):
+        separator, _, *names = argv[4:]
+        shown = b"\n".join(NO_UNIT.removesuffix(b"ENVIRON\n") for _ in names)
+        return Answer(0, "".join(f"{line}\n" for line in (*names, separator)).encode() + shown)
     with _LOOKING:
         return _ran(argv, stdin)
 

@@ -90,7 +90,10 @@ def _write(path: str, root: str, parts: Mapping[str, str], at: datetime.datetime
         message = (error.strerror or "").lower()
         raise errors.UsageProblem(f"{path}: {message}", hint="specify a new file with -o") from None
     try:
-        with os.fdopen(descriptor, "wb") as file, tarfile.open(fileobj=file, mode="w:gz") as archive:
+        with (
+            os.fdopen(descriptor, "wb") as file,
+            tarfile.open(fileobj=file, mode="w:gz", compresslevel=6) as archive,
+        ):
             for name, text in sorted(parts.items()):
                 data = text.encode(errors="backslashreplace")
                 entry = tarfile.TarInfo(_member_name(f"{root}/{name}"))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import functools
 import io
 import posixpath
 import re
@@ -25,6 +26,7 @@ from kubeboot.components.runtime import containerd
 from kubeboot.config import derived, file_sources, harmless_settings, loader
 from kubeboot.config.secret_settings import HIDDEN, SECRET_NAME
 from kubeboot.engine.edits import guard
+from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView
@@ -139,7 +141,9 @@ def _of_files(host: HostView, paths: tuple[str, ...]) -> Iterator[str]:
 
 def _secrets(host: HostView) -> Iterator[str]:
     """Yield the secrets in this machine's key files, kubeconfigs, configuration and registry logins."""
-    for path in _key_files(host):
+    keys = list(_key_files(host))
+    batch_reads.prefetch(host, *(functools.partial(host.read, path) for path in (*keys, *YAML_FILES, LOGINS)))
+    for path in keys:
         for match in _PEM.findall(_read(host, path)):
             yield from (line for line in match.split() if len(line) > _LONG)
     for path in YAML_FILES:

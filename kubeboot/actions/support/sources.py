@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import datetime
+import functools
 import json
 import os
 import platform
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from kubeboot.actions.support import private_settings, redact
 from kubeboot.components.network import providers
 from kubeboot.config import containerd, cri, versions
 from kubeboot.engine import journal
+from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiView, NoApiServer, Object, get_if_allowed
@@ -82,9 +84,8 @@ _SYSTEM_PODS = tuple(f"{namespace}_" for namespace in SYSTEM_NAMESPACES)
 
 def yaml_files(context: SupportContext) -> Iterator[Part]:
     """Configuration in YAML without its secret fields. Unknown and invalid files are left out."""
-    found = [
-        path for each in (redact.CONFIG_DIRECTORY, MANIFEST_DIR) for path in _paths_in(context.host, each)
-    ]
+    found = _paths_in(context.host, redact.CONFIG_DIRECTORY, MANIFEST_DIR)
+    _request(context.host, context.host.read, _YAML_FILES)
     for path in found:
         if path not in (*_YAML_FILES, *_MANIFESTS):
             yield f"files{path}", "(left out: kubeboot does not know which parts of it are secret)\n"
@@ -123,7 +124,7 @@ def own_logs(context: SupportContext) -> Iterator[Part]:
     """kubeboot's newest logs."""
     directory = str(context.log_directory or log.default_directory(os.environ, os.geteuid()))
     newest = sorted(name for name in context.host.listdir(directory) if name.endswith(".log"))[-_MAX_LOGS:]
-    for part, text in _read_ends(context.host, (f"{directory}/{name}" for name in newest), "files"):
+    for part, text in _read_ends(context.host, [f"{directory}/{name}" for name in newest], "files"):
         # A line that has lost its beginning may be the rest of a diff.
         whole = text.partition("\n")[2] if len(text.encode()) >= _MAX_BYTES else text
         yield part, private_settings.without_diffs(documents.log(whole))
@@ -132,15 +133,13 @@ def own_logs(context: SupportContext) -> Iterator[Part]:
 def pod_logs(context: SupportContext) -> Iterator[Part]:
     """Logs of the system pods."""
     host = context.host
-    for pod in host.listdir(_POD_LOGS):
-        if pod.startswith(_SYSTEM_PODS):
-            for container in host.listdir(f"{_POD_LOGS}/{pod}"):
-                directory = f"{_POD_LOGS}/{pod}/{container}"
-                paths = (f"{directory}/{name}" for name in host.listdir(directory) if name.endswith(".log"))
-                yield from _read_ends(host, paths, "files")
+    pods = [f"{_POD_LOGS}/{pod}" for pod in host.listdir(_POD_LOGS) if pod.startswith(_SYSTEM_PODS)]
+    files = _paths_in(host, *_paths_in(host, *pods))
+    yield from _read_ends(host, [path for path in files if path.endswith(".log")], "files")
 
 
-def _read_ends(host: HostView, paths: Iterable[str], prefix: str) -> Iterator[Part]:
+def _read_ends(host: HostView, paths: Sequence[str], prefix: str) -> Iterator[Part]:
+    _request(host, lambda path: host.read_end(path, _MAX_BYTES), paths)
     for path in paths:
         data = host.read_end(path, _MAX_BYTES)
         if data is not None:
@@ -150,12 +149,20 @@ def _read_ends(host: HostView, paths: Iterable[str], prefix: str) -> Iterator[Pa
 def listing(context: SupportContext) -> Iterator[Part]:
     """Names, modes and owners of files that are never packed themselves."""
     host = context.host
-    rows = [f"{path} {host.stat(path)}" for directory in _LISTED for path in _paths_in(host, directory)]
+    paths = _paths_in(host, *_LISTED)
+    _request(host, host.stat, paths)
+    rows = [f"{path} {host.stat(path)}" for path in paths]
     yield "files/listing.txt", "\n".join(rows) + "\n"
 
 
-def _paths_in(host: HostView, directory: str) -> Iterator[str]:
-    return (f"{directory}/{name}" for name in host.listdir(directory))
+def _paths_in(host: HostView, *directories: str) -> list[str]:
+    _request(host, host.listdir, directories)
+    return [f"{directory}/{name}" for directory in directories for name in host.listdir(directory)]
+
+
+def _request(host: HostView, read: Callable[[str], object], names: Iterable[str]) -> None:
+    """Fetch in one round trip what the caller then reads for each name."""
+    batch_reads.prefetch(host, *(functools.partial(read, name) for name in names))
 
 
 # The machine's state, and the cluster's.
@@ -220,7 +227,10 @@ def _facts(context: SupportContext) -> Iterator[Part]:
 
 def _units(context: SupportContext) -> Iterator[Part]:
     """States and journals. Only the names of environment variables: a proxy's URL may have a password."""
-    for name in dict.fromkeys((*UNITS, *(cri.UNITS if context.host.cri_socket() else ()))):
+    host = context.host
+    names = dict.fromkeys((*UNITS, *(cri.UNITS if host.cri_socket() else ())))
+    _request(host, lambda name: host.unit(name).loaded and host.journal_tail(name, _MAX_LINES), names)
+    for name in names:
         unit = dataclasses.asdict(context.host.unit(name))
         yield f"units/{name}.json", _json({**unit, "environment": sorted(unit["environment"])})
         if unit["loaded"]:

@@ -12,12 +12,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
-from kubeboot import bugs, clocks, errors, retries
+from kubeboot import bugs, clocks, errors, read_only, retries
 from kubeboot.config.node import Role
 from kubeboot.engine.events import CONNECTING, Emit, HostStage
 from kubeboot.fleet.access import discovered
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.login import MAX_PROMPTS, LoginPrompter, OpenHost, open_host
+from kubeboot.host import batch_reads
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.ssh import tunnels
 from kubeboot.host.ssh.host import SshHost
@@ -199,7 +200,14 @@ def _read_facts(machine: Machine, host: HostTarget) -> ConnectedMachine:
     ahead = clocks.least_offset(facts.clock, start, end) if facts.clock else 0.0
     connected = ConnectedMachine(machine, host, facts, ahead)
     discovered.require_proof(connected)
+    if (scope := read_only.Scope.current) and scope.is_thorough and facts.joined:
+        read_only.ahead(lambda: _request_runtime(connected.view()))
     return connected
+
+
+def _request_runtime(view: HostView) -> None:
+    """Start a Node's slowest reads, which then run while this computer is busy with its plan."""
+    batch_reads.prefetch(view, view.images, view.lost_runtime_data, view.damaged_images)
 
 
 def disconnect(host: HostTarget) -> None:

@@ -122,13 +122,27 @@ exec stat -f -c '%a %S' -- "$path"
 """
 
 UNIT = """\
-shown=$(systemctl show --property="$2" -- "$1") || exit
+shown=$(systemctl show --property="$1" -- "$2") || exit
 printf '%s\\nENVIRON\\n' "$shown"
 pid=${shown#*MainPID=}
 pid=${pid%%[!0-9]*}
 [ "${pid:-0}" -eq 0 ] || cat "/proc/$pid/environ" 2>/dev/null
 exit 0
 """
+
+UNIT_MANY = """\
+separator=$1 properties=$2
+shift 2
+shown=$(systemctl show --property="$properties" -- "$@") || exit
+printf '%s\\n' "$@" "$separator" "$shown"
+printf '%s\\n' "$shown" | while IFS='=' read -r key pid; do
+    [ "$key" = MainPID ] && [ "$pid" != 0 ] || continue
+    printf '%s\\nMainPID=%s\\n' "$separator" "$pid"
+    cat "/proc/$pid/environ" 2>/dev/null
+done
+exit 0
+"""
+"""SEPARATOR PROPERTIES UNIT...: the names, their properties, and the environment of each main process."""
 
 MODULE = """\
 [ -e "/sys/module/$1" ] || { [ "$2" ] && [ -e "$2" ]; } ||

@@ -8,6 +8,7 @@ import hashlib
 import secrets
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
@@ -55,10 +56,17 @@ class SshView(CommandView):
         return copy.answer(argv) if copy else None
 
     def facts(self) -> Facts:
-        """Return the facts. A read-only command copies the cluster's directories in the same round trip."""
-        scope, key = read_only.Scope.current, (self.connection, Directories)
-        if scope is None or scope.find(key):
+        """Return the facts. A read-only command reads them once, and lets their clock run on."""
+        scope = read_only.Scope.current
+        if scope is None or read_only.is_afresh():
             return super().facts()
+        facts, read_at = read_only.once(
+            (self.connection, Facts), lambda: (self._copy_with_facts(scope), time.monotonic())
+        )
+        return dataclasses.replace(facts, clock=facts.clock and facts.clock + time.monotonic() - read_at)
+
+    def _copy_with_facts(self, scope: read_only.Scope) -> Facts:
+        """Copy the cluster's directories in the round trip that reads the facts."""
         probe, paths = commands.probe(), directories.wanted(is_thorough=scope.is_thorough)
         batch = [
             *directories.commands(paths, with_keys=scope.is_thorough),
@@ -67,7 +75,7 @@ class SshView(CommandView):
         listing, contents, facts = repeats.read(
             self.connection, lambda: many.run_each(self.connection, batch, probe.deadline)
         )
-        read_only.once(key, lambda: directories.parse(paths, listing, contents))
+        read_only.once((self.connection, Directories), lambda: directories.parse(paths, listing, contents))
         return super().facts() if facts.status else probe.parse_result(facts, self.name)
 
     def read(self, path: str) -> bytes | None:

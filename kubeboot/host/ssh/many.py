@@ -89,9 +89,21 @@ def parse_files(out: bytes) -> Mapping[str, bytes]:
     return dict(zip(names.decode().split("\0")[:-1], contents[:-1], strict=True))
 
 
+def parse_units(out: bytes) -> Mapping[str, bytes]:
+    """Return what `read.UNIT` prints for each unit of `read.UNIT_MANY`; ValueError if one is missing."""
+    names, shown, *processes = out.split(f"{FILE_SEPARATOR}\n".encode())
+    environments = dict(each.split(b"\n", 1) for each in processes)
+    return {
+        name: b"%s\nENVIRON\n%s"
+        % (block, b"".join(environments.get(line, b"") for line in block.splitlines()))
+        for name, block in zip(names.decode().splitlines(), shown.rstrip(b"\n").split(b"\n\n"), strict=True)
+    }
+
+
 _MERGED: Mapping[str, tuple[Argv, Callable[[bytes], Mapping[str, bytes]]]] = {
     read.STAT: (sh("many", read.STAT_MANY), scripts.parse_stats),
     read.READ: (sh("many", read.READ_MANY, FILE_SEPARATOR), parse_files),
     read.SHA256: (sh("many", read.SHA256_MANY), scripts.sums),
+    read.UNIT: (sh("many", read.UNIT_MANY, FILE_SEPARATOR), parse_units),
 }
 """The command that does the same for many paths, and the parser of its output."""
