@@ -1,8 +1,16 @@
-"""Reads the times that another machine reports, and compares its clock with this computer's."""
+"""This computer's clock, the times that another machine reports, and the difference between them."""
 
 from __future__ import annotations
 
 import datetime
+from collections.abc import Callable
+
+Clock = Callable[[], datetime.datetime]
+
+
+def utc_now() -> datetime.datetime:
+    """Return the current time in UTC. This is the default clock."""
+    return datetime.datetime.now(datetime.UTC)
 
 
 def parse(timestamp: str | None) -> datetime.datetime | None:

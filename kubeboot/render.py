@@ -5,10 +5,9 @@ from __future__ import annotations
 import base64
 import functools
 import hashlib
-import importlib.machinery
 import json
 import re
-from collections.abc import Mapping, MutableMapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -16,8 +15,8 @@ import jinja2
 import jinja2.sandbox
 import yaml
 
-COMPILED = Path(__file__).parent / "compiled_templates"
-"""The templates as Python modules. Only the wheel has this directory."""
+from kubeboot import installation, template_loader
+
 MAX_BYTES = 4 << 20
 MAX_DEPTH = 64
 MAX_NODES = 100_000
@@ -25,42 +24,14 @@ _NEEDS_NO_ESCAPE = re.compile(r"[ !#-\[\]-~]*")
 """ASCII without quotes, backslashes and control characters."""
 
 
-def _directories() -> list[Path]:
-    packaged = Path(__file__).parent / "templates"
-    source = Path(__file__).parent.parent / "templates"
-    return [path for path in (packaged, source) if path.is_dir()]
-
-
-class _Loader(jinja2.FileSystemLoader):
-    """Loads a template's compiled module if there is one for its text and for this version of Jinja."""
-
-    def load(
-        self, environment: jinja2.Environment, name: str, globals: MutableMapping[str, Any] | None = None
-    ) -> jinja2.Template:
-        path = COMPILED / _module_file(name, self.get_source(environment, name)[0])
-        code = importlib.machinery.SourceFileLoader(name, str(path)).get_code(name) if path.exists() else None
-        if code is None:
-            return super().load(environment, name, globals)
-        return environment.template_class.from_code(environment, code, globals or {})
-
-
-def _module_file(name: str, text: str) -> str:
-    return hashlib.sha256(f"{jinja2.__version__} {name} {text}".encode()).hexdigest()[:32] + ".py"
-
-
 def compile_templates(directory: Path) -> None:
-    """Write the content of COMPILED. Addons are omitted, because they are rendered in the sandbox."""
-    environment = _environment()
-    for name in environment.list_templates(["j2"]):
-        if not name.startswith("addons/"):
-            text = read(name)
-            code = environment.compile(text, name, raw=True)
-            (directory / _module_file(name, text)).write_text(code, encoding="utf-8")
+    """Write the templates as Python modules, for the wheel."""
+    template_loader.compile_all(_environment(), directory)
 
 
 def _environment_of(kind: type[jinja2.Environment]) -> jinja2.Environment:
     environment = kind(
-        loader=_Loader(_directories()),
+        loader=template_loader.Loader(),
         undefined=jinja2.StrictUndefined,
         keep_trailing_newline=True,
         trim_blocks=True,
@@ -93,8 +64,7 @@ def template(name: str, **values: object) -> str:
 
 def read(name: str) -> str:
     """Return templates/NAME without rendering it, for scripts that contain literal braces."""
-    paths = (each / name for each in _directories())
-    return next(filter(Path.is_file, paths)).read_text(encoding="utf-8")
+    return installation.read(installation.TEMPLATES / name).decode()
 
 
 def untrusted_template(text: str, **values: object) -> str:
@@ -110,11 +80,6 @@ def untrusted_template(text: str, **values: object) -> str:
 @functools.lru_cache(64)
 def _compiled(text: str) -> jinja2.Template:
     return _sandbox().from_string(text)
-
-
-def template_directory(name: str) -> Path:
-    """Return the directory templates/NAME."""
-    return next(path / name for path in _directories() if (path / name).is_dir())
 
 
 def dump(data: Mapping[str, Any]) -> str:

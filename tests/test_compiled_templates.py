@@ -9,14 +9,14 @@ from unittest import mock
 import jinja2
 import pytest
 
-from kubeboot import render
+from kubeboot import installation, render, template_loader
 
 
 @pytest.fixture(autouse=True)
 def _compiled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     (tmp_path / "a.j2").write_text("{% for n in range(2) %}\n{{ word | quoted }}\n{% endfor %}\n")
-    monkeypatch.setattr(render, "_directories", lambda: [tmp_path])
-    monkeypatch.setattr(render, "COMPILED", tmp_path)
+    monkeypatch.setattr(installation, "TEMPLATES", tmp_path)
+    monkeypatch.setattr(template_loader, "COMPILED", tmp_path)
     render._environment.cache_clear()
     render.compile_templates(tmp_path)
     yield

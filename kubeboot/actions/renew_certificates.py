@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kubeboot import errors, user_files
+from kubeboot import clocks, errors, user_files
 from kubeboot.actions.machine.run_plan import dry_run, run_plan
 from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.state import own_keys
@@ -90,7 +90,7 @@ def read_signers(host: HostView, directory: str | None) -> Mapping[str, build.Ke
         key = _read_key(f"{directory}/{row.file}.key") if directory else None
         key = key or host.read(f"{path}.key")
         if certificate and key:
-            if problems := inspect.authority_problems(certificate, key, at=build.utc_now()):
+            if problems := inspect.authority_problems(certificate, key, at=clocks.utc_now()):
                 raise errors.KubebootError(
                     f"{path}.crt {' and '.join(problems)}",
                     hint="provide the key that belongs to this certificate",
@@ -125,7 +125,7 @@ def _steps(
 
     def days(certificate: MachineCertificate) -> int:
         if spec.etcd.external and certificate.path == spec.etcd.external.cert_file:
-            return client_certificate.days(signers[certificate.signer], build.utc_now())
+            return client_certificate.days(signers[certificate.signer], clocks.utc_now())
         return spec.certificates.validity_days
 
     return tuple(

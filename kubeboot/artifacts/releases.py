@@ -6,11 +6,10 @@ import dataclasses
 import functools
 import re
 from collections.abc import Callable, Mapping
-from importlib import resources
 from types import MappingProxyType
 from typing import Any
 
-from kubeboot import render
+from kubeboot import installation, render
 from kubeboot.artifacts import lock
 from kubeboot.artifacts.http import invalid_artifact
 from kubeboot.config import versions
@@ -75,7 +74,7 @@ class Release:
 
 @functools.cache
 def _lock_file() -> Mapping[str, Any]:
-    table: Mapping[str, Any] = render.load(resources.files(__package__).joinpath("lock.yaml").read_bytes())
+    table: Mapping[str, Any] = render.load(installation.read(installation.PACKAGE / "artifacts/lock.yaml"))
     return table
 
 

@@ -105,7 +105,7 @@ class MachineLists:
 
         with ThreadPoolExecutor(1) as executor:
             reading = ansible.read_in_background(Path(self._ctx.params["inventory"]), executor)
-            preloading.preload(self._ctx)
+            preloading.preload(self._ctx, reading.done)
             return reading.result()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import signal
 import sys
 
@@ -12,13 +13,17 @@ from kubeboot.cli import hide_arguments
 def run() -> None:
     """Run this process's command line."""
     hide_arguments.blank()
-    gc.set_threshold(50_000, 20, 20)  # hardly anything becomes garbage: collecting takes 0.2 s
-    from kubeboot.cli import lazy_dataclasses
+    gc.set_threshold(300_000, 10, 10)  # hardly anything becomes garbage: collecting takes 0.2 s
+    os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "1")  # it would search all installed packages
+    from kubeboot.cli import lazy_dataclasses, lazy_imports
 
     lazy_dataclasses.enable()
-    from kubeboot import system
+    lazy_imports.enable()
+    from kubeboot import installation, system
     from kubeboot.cli import app, runtime
 
+    installation.hold_if_long()
+    sys.setswitchinterval(0.001)  # each SSH packet waits this long for a thread that computes
     system.raise_open_file_limit()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # A cancelled job ends with a result too.
     code = app.main(sys.argv[1:], runtime.Runtime())

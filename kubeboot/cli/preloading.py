@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import importlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import click
 
-_ALWAYS = ("config.loader", "fleet.access.admin_api", "kube.clients.http_backend")
+from kubeboot.cli import lazy_imports
+
+_ALWAYS = ("host.ssh.host", "config.loader", "kube.clients.http_backend")
 _BY_COMMAND: Mapping[str, tuple[str, ...]] = {
     "doctor": ("fleet.doctor",),
     "plan": ("fleet.up.plan", "cli.output.reporters"),
-    "status": ("actions.status.status",),
     "up": ("fleet.up.apply",),
     "upgrade plan": ("fleet.upgrade.preview",),
 }
+"""The commands that need most of what these modules import lazily."""
 
 
-def preload(ctx: click.Context) -> None:
-    importlib.import_module("paramiko")
-    for module in (*_ALWAYS, *_BY_COMMAND.get(ctx.command_path.partition(" ")[2], ())):
-        importlib.import_module(f"kubeboot.{module}")
+def preload(ctx: click.Context, is_over: Callable[[], bool]) -> None:
+    """Import one module after another. Those of the command are imported only until the wait `is_over`."""
+    for name in _ALWAYS:
+        importlib.import_module(f"kubeboot.{name}")
+    names = _BY_COMMAND.get(ctx.command_path.partition(" ")[2], ())
+    for _ in lazy_imports.resolve([f"kubeboot.{name}" for name in names]):
+        if is_over():
+            return

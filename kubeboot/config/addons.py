@@ -13,7 +13,7 @@ from typing import Annotated, Any, Literal
 import pydantic
 from pydantic import Field
 
-from kubeboot import errors, render
+from kubeboot import errors, installation, render
 from kubeboot.config import url_credentials
 from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.option_limits import Rejects
@@ -319,13 +319,14 @@ def _first_problem(error: Exception) -> tuple[FieldPath, str]:
 @functools.cache
 def shipped() -> Mapping[str, Addon]:
     """Return the built-in addons by name."""
-    directories = sorted(path for path in render.template_directory("addons").iterdir() if path.is_dir())
+    files = installation.files_below(installation.TEMPLATES / "addons")
+    directories = (path.parent for path in files if path.name == DESCRIPTION)
     return {
         path.name: parse(
             path.name,
             AddonTemplate(
-                description=render.load((path / DESCRIPTION).read_bytes()),
-                objects=(path / OBJECTS).read_text(encoding="utf-8"),
+                description=render.load(installation.read(path / DESCRIPTION)),
+                objects=installation.read(path / OBJECTS).decode(),
             ),
             is_own=False,
         )

@@ -9,9 +9,9 @@ import dataclasses
 import functools
 import json
 from collections.abc import Mapping, Sequence
-from importlib import resources
 from typing import Any
 
+from kubeboot import installation
 from kubeboot.config import versions
 
 Types = Mapping[str, Mapping[str, str]]
@@ -80,8 +80,8 @@ def for_version(version: str) -> Schema:
 @functools.cache
 def for_minor(minor: int) -> Schema:
     """Return the schema of a supported minor version."""
-    file = resources.files("kubeboot").joinpath(f"artifacts/components-1.{minor}.json")
-    data: dict[str, Any] = json.loads(file.read_bytes())
+    file = installation.PACKAGE / f"artifacts/components-1.{minor}.json"
+    data: dict[str, Any] = json.loads(installation.read(file))
     fields: dict[str, Any] = {
         name: tuple(value) if isinstance(value, list) else value for name, value in data.items()
     }

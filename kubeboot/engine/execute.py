@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Protocol, cast
 
-from kubeboot import errors, unknown, waiting
+from kubeboot import errors, installation, unknown, waiting
 from kubeboot.engine.edits.guard import EditGuard
 from kubeboot.engine.events import Decision, Emit, Event, Notice, StepWaiting
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook
@@ -171,6 +171,7 @@ def _apply(
 
     After an error, the machine is checked first: the change may have succeeded though the response was lost.
     """
+    installation.note_change()
     cached = run.failpoints.wrap(step.id, dataclasses.replace(target, host=cache.target()))
     for attempts_left in reversed(range(MAX_ATTEMPTS)):
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import re
 from collections.abc import Callable
 
@@ -21,7 +22,7 @@ class Cause:
     """A pattern of a log line, what it means, and how to fix it."""
 
     id: str
-    pattern: re.Pattern[str]
+    expression: str
     meaning: str
     fix: str
     is_still_true: Still | None = None
@@ -30,6 +31,11 @@ class Cause:
     """The fix with the commands of a machine's distribution."""
     logged_by: str | None = None
     """The only program in whose log the pattern has this meaning."""
+
+    @functools.cached_property
+    def pattern(self) -> re.Pattern[str]:
+        """Compiled on first use, because only a failed run needs it."""
+        return re.compile(self.expression, re.IGNORECASE)
 
     def for_machine(self, host: HostView) -> Cause:
         """Return the cause with the fix for this machine."""
@@ -58,7 +64,7 @@ def cause(
     logged_by: str | None = None,
 ) -> Cause:
     """Return a cause whose pattern ignores case."""
-    return Cause(id, re.compile(pattern, re.IGNORECASE), meaning, fix, still, on_machine, logged_by)
+    return Cause(id, pattern, meaning, fix, still, on_machine, logged_by)
 
 
 # Images, certificates and etcd.

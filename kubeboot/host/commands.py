@@ -14,8 +14,8 @@ import re
 import sys
 import time
 from collections.abc import Mapping
-from importlib import resources
 
+from kubeboot import installation
 from kubeboot.config import containerd
 from kubeboot.host import files, model, parse
 from kubeboot.host.command import NOT_FOUND_STATUS, Command, Query
@@ -49,7 +49,7 @@ def sh(name: str, script: str, *args: str) -> tuple[str, ...]:
 
 def probe() -> Query[model.Facts]:
     """Query all facts of a machine."""
-    script = resources.files("kubeboot.host").joinpath("probe.sh").read_bytes()
+    script = installation.read(installation.PACKAGE / "host/probe.sh")
     return Query(("sh", "-s"), model.parse_facts, stdin=script)
 
 

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import base64
-from importlib import resources
 
+from kubeboot import installation
 from kubeboot.host.command import NOT_FOUND_STATUS, Query
 from kubeboot.host.pod_packets import PodProbe, PodReplies
 
 
 def send(probe: PodProbe) -> Query[PodReplies]:
     """Run the probe. It needs bash, which is the only tool on every distribution that can send a datagram."""
-    script = resources.files("kubeboot.host").joinpath("pod_probe.sh").read_text(encoding="utf-8")
+    script = installation.read(installation.PACKAGE / "host/pod_probe.sh").decode()
     query = "".join(f"\\x{byte:02x}" for byte in probe.query)
     targets = (
         *(f"dns={address}" for address in probe.name_servers),

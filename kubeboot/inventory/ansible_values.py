@@ -14,11 +14,10 @@ import stat
 import subprocess
 import tempfile
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from importlib import resources
 from pathlib import Path
 from typing import Any
 
-from kubeboot import programs
+from kubeboot import installation, programs
 from kubeboot.inventory import ansible_limits, ansible_programs
 from kubeboot.quoting import arg
 
@@ -164,10 +163,7 @@ def _ask(
     with tempfile.TemporaryDirectory(prefix="kubeboot-inventory-") as folder:
         plugin = Path(folder, "ansible_collections/kubeboot/inventory/plugins/lookup/values.py")
         plugin.parent.mkdir(parents=True)
-        plugin.write_text(
-            resources.files(__package__).joinpath("ansible_lookup.py").read_text(encoding="utf-8"),
-            encoding="utf-8",
-        )
+        plugin.write_bytes(installation.read(installation.PACKAGE / "inventory/ansible_lookup.py"))
         request, hosts = Path(folder, "request.json"), Path(folder, "hosts.json")
         request.write_text(json.dumps({"variables": variables, "settings": _SETTINGS}), encoding="utf-8")
         hosts.write_text(json.dumps({"all": {"hosts": {_EVALUATOR: _EVALUATOR_VARIABLES}}}), encoding="utf-8")

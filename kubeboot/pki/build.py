@@ -17,8 +17,6 @@ from kubeboot import errors
 from kubeboot.pki import addresses, pem
 from kubeboot.pki.profiles import Profile, Usage
 
-Clock = Callable[[], datetime.datetime]
-
 CLOCK_TOLERANCE = datetime.timedelta(minutes=10)
 """Certificates are backdated by this much, because the clocks of machines differ."""
 
@@ -43,11 +41,6 @@ class KeyPair:
 
     certificate: bytes
     key: bytes = dataclasses.field(repr=False)
-
-
-def utc_now() -> datetime.datetime:
-    """Return the current time in UTC. This is the default clock."""
-    return datetime.datetime.now(datetime.UTC)
 
 
 def new_key(algorithm: str = "ECDSA-P256") -> pem.PrivateKey:

@@ -9,13 +9,13 @@ from unittest import mock
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.paths import MANIFEST_DIR
-from kubeboot.pki import build
 from kubeboot.steps import waits as step_waits
 from tests.fakes import entries
 from tests.fakes.commands import INIT, after, init_plan
@@ -203,7 +203,7 @@ def later(plan: Plan, days: int) -> Plan:
     """Return the plan with its clock advanced by `days`."""
 
     def clock() -> datetime.datetime:
-        return build.utc_now() + datetime.timedelta(days=days)
+        return clocks.utc_now() + datetime.timedelta(days=days)
 
     steps = [dataclasses.replace(s, clock=clock) if hasattr(s, "clock") else s for s in plan.steps]
     return dataclasses.replace(plan, steps=tuple(steps))

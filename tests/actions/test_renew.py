@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import clocks, errors
 from kubeboot.actions import renew_certificates
 from kubeboot.actions.status import status
 from kubeboot.components.credentials import certificate_timer, certificates, kubeconfigs, renewal
@@ -26,7 +26,7 @@ from tests.fakes.pki_steps import NODE, PKI, SPEC, run, steps
 pytestmark = pytest.mark.sim
 
 DAY = datetime.timedelta(days=1)
-NOW = build.utc_now()
+NOW = clocks.utc_now()
 
 
 def control_plane(age: float) -> FakeHost:

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import clocks, errors
 from kubeboot.components.node import leave as leave_component
 from kubeboot.engine.step import CLUSTER, Drift, Ok, Target
 from kubeboot.engine.values import Values
@@ -80,7 +80,7 @@ def test_the_approver_admits_a_machine_that_used_a_token_after_its_removal(
     cluster = Cluster(tmp_path)
     (tmp_path / "policy").write_text(removed_at)
     issued = build.certificate(
-        profiles.kubelet_profile("w-1"), KEY.public_key(), tls.authority(), days=1, at=build.utc_now()
+        profiles.kubelet_profile("w-1"), KEY.public_key(), tls.authority(), days=1, at=clocks.utc_now()
     )
     assert (
         cluster.review(Request(), f"/joined 1 2026-03-01T10:00:00Z {base64.b64encode(issued).decode()}") == ""

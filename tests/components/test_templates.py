@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import render
+from kubeboot import installation, render
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.node import kernel
@@ -117,7 +117,7 @@ def service(text: str) -> configparser.SectionProxy:
 
 def test_a_service_counts_as_started_only_when_its_own_program_runs() -> None:
     """A service's inputs are read from its process environment, which is systemd's until the exec."""
-    services = sorted(render.template_directory("systemd").glob("*.service.j2"))
+    services = sorted((installation.TEMPLATES / "systemd").glob("*.service.j2"))
     types = {path.name: path.read_text().partition("\nType=")[2].split("\n")[0] for path in services}
     assert len(types) > 5 and {*types.values()} == {"exec", "notify", "oneshot"}
 

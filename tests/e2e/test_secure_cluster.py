@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.components.kubelet.serving import PORT
 from kubeboot.components.network import network_policies, packet_rules, policy_gate, policy_labels
 from kubeboot.pki import build, pem, profiles
@@ -50,7 +51,7 @@ def put(machine: Machine, path: str, data: bytes) -> None:
 @pytest.fixture(scope="module")
 def company(cp: Machine) -> build.KeyPair:
     """Return a company root CA, and install a cluster CA signed by it, as in docs/certificates.md."""
-    now, keys = build.utc_now(), [build.new_key() for _ in range(2)]
+    now, keys = clocks.utc_now(), [build.new_key() for _ in range(2)]
     root, own = (
         build.KeyPair(build.authority(name, key, days=3650, at=now), pem.encode_key(key))
         for name, key in zip(("Example Root", "Example Kubernetes"), keys, strict=True)

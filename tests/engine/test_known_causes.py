@@ -193,7 +193,9 @@ class Remembering:
 @pytest.fixture(autouse=True, scope="module")
 def once() -> Iterator[None]:
     """Cache the matches of each cause, because every machine in this module logs the same lines."""
-    causes = [dataclasses.replace(cause, pattern=Remembering(cause.pattern)) for cause in CAUSES]  # type: ignore[arg-type]
+    causes = [dataclasses.replace(cause) for cause in CAUSES]
+    for cause in causes:
+        vars(cause)["pattern"] = Remembering(cause.pattern)
     with mock.patch.object(diagnosis, "CAUSES", causes):
         yield
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from kubeboot import clocks
 from kubeboot.pki import build, pem, profiles
 
 
@@ -57,14 +58,14 @@ def failure(status: int, message: str) -> Reply:
 def authority(name: str = "kubernetes") -> build.KeyPair:
     """Return a CA. The same name gives the same CA in all tests."""
     key = build.new_key()
-    return build.KeyPair(build.authority(name, key, days=1, at=build.utc_now()), pem.encode_key(key))
+    return build.KeyPair(build.authority(name, key, days=1, at=clocks.utc_now()), pem.encode_key(key))
 
 
 @functools.cache
 def intermediate(name: str, issuer: build.KeyPair) -> build.KeyPair:
     """Return an intermediate CA that `issuer` has signed."""
     own = authority(name)
-    return build.KeyPair(build.cross_signed(own.certificate, issuer, at=build.utc_now()), own.key)
+    return build.KeyPair(build.cross_signed(own.certificate, issuer, at=clocks.utc_now()), own.key)
 
 
 @functools.cache
@@ -74,7 +75,7 @@ def issued(
     """Return a server certificate for these names, or a client certificate if there are none."""
     key = build.new_key()
     profile = profiles.Profile(common_name, usages=profiles.SERVER_AND_CLIENT, names=names)
-    made = build.certificate(profile, key.public_key(), signer, days=1, at=at or build.utc_now())
+    made = build.certificate(profile, key.public_key(), signer, days=1, at=at or clocks.utc_now())
     return build.KeyPair(made, pem.encode_key(key))
 
 

@@ -19,7 +19,7 @@ from typing import Any
 
 from cryptography import x509
 
-from kubeboot import render
+from kubeboot import clocks, render
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.load_balancer import haproxy
@@ -344,7 +344,7 @@ class World:
                 continue
             asked = x509.load_pem_x509_csr(base64.b64decode(found["spec"]["request"]))
             profile = profiles.kubelet_profile(self.host.name)
-            made = build.certificate(profile, asked.public_key(), self.signer, days=365, at=build.utc_now())  # type: ignore[arg-type]
+            made = build.certificate(profile, asked.public_key(), self.signer, days=365, at=clocks.utc_now())  # type: ignore[arg-type]
             status = {
                 "conditions": [{"type": "Approved", "status": "True"}],
                 "certificate": base64.b64encode(made).decode(),

@@ -8,6 +8,7 @@ import threading
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.components.credentials import shared_certs
 from kubeboot.fleet.access.connect import Connector
 from kubeboot.fleet.access.connected import ConnectedMachine
@@ -54,7 +55,7 @@ def foreign(subject: str) -> dict[str, bytes]:
     key, name = build.new_key(), "kubernetes" if subject == "ca" else subject
     public = pem.encode_public_key(key.public_key())
     if subject != "sa":
-        public = build.authority(name, key, days=3650, at=build.utc_now())
+        public = build.authority(name, key, days=3650, at=clocks.utc_now())
     return dict(zip(PAIRS[subject], (public, pem.encode_key(key)), strict=True))
 
 

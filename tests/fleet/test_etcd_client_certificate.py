@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.components.etcd import external_etcd
 from kubeboot.engine.step import Ok, View
 from kubeboot.engine.values import Values
@@ -32,7 +33,7 @@ def as_of_1_4(days_left: int) -> Cluster:
     """Version 1.4 issued the certificate for a year."""
     cluster = created(MACHINES)
     signer = build.KeyPair(cluster["e-1"].content(CA), cluster["e-1"].content(CA_KEY))
-    issued = build.utc_now() - datetime.timedelta(days=365 - days_left)
+    issued = clocks.utc_now() - datetime.timedelta(days=365 - days_left)
     old = build.renewed(cluster["cp-1"].content(CERTIFICATE), signer, days=365, at=issued)
     for name in ("cp-1", "cp-2"):
         cluster[name].write(CERTIFICATE, old)

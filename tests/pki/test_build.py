@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509 import verification
 from cryptography.x509.oid import NameOID
 
-from kubeboot import errors
+from kubeboot import clocks, errors
 from kubeboot.components.kubelet import certificate
 from kubeboot.config import spec
 from kubeboot.pki import build, inspect, pem, profiles
@@ -328,7 +328,7 @@ def _context(purpose: int, pair: build.KeyPair, trusted: bytes, path: pathlib.Pa
 def test_a_real_handshake_with_a_client_certificate(
     tmp_path: pathlib.Path, algorithm: str, name: str
 ) -> None:
-    now = build.utc_now()
+    now = clocks.utc_now()
     signer = authority(algorithm=algorithm, at=now)
     admin = profiles.IDENTITIES[0]
     server = _context(ssl.PROTOCOL_TLS_SERVER, _apiserver(signer, now), signer.certificate, tmp_path)
@@ -341,7 +341,7 @@ def test_a_real_handshake_with_a_client_certificate(
 
 
 def test_a_serving_certificate_is_not_accepted_as_a_client_certificate(tmp_path: pathlib.Path) -> None:
-    now = build.utc_now()
+    now = clocks.utc_now()
     signer = authority(at=now)
     server = _context(ssl.PROTOCOL_TLS_SERVER, _apiserver(signer, now), signer.certificate, tmp_path)
     client = _context(ssl.PROTOCOL_TLS_CLIENT, _apiserver(signer, now), signer.certificate, tmp_path)
@@ -349,7 +349,7 @@ def test_a_serving_certificate_is_not_accepted_as_a_client_certificate(tmp_path:
 
 
 def test_etcd_serves_and_dials_with_the_same_certificate(tmp_path: pathlib.Path) -> None:
-    now = build.utc_now()
+    now = clocks.utc_now()
     signer = authority("etcd-ca", at=now)
     row = next(row for row in profiles.CERTIFICATES if row.name == "etcd-peer")
     member = leaf(row.profile(SITE), signer, now)

@@ -7,12 +7,13 @@ import base64
 import pytest
 from cryptography.hazmat.primitives import serialization
 
+from kubeboot import clocks
 from kubeboot.pki import build, pem, possession, profiles
 
 
 def authority(algorithm: str = "ECDSA-P256") -> build.KeyPair:
     key = build.new_key(algorithm)
-    return build.KeyPair(build.authority("ca", key, days=1, at=build.utc_now()), pem.encode_key(key))
+    return build.KeyPair(build.authority("ca", key, days=1, at=clocks.utc_now()), pem.encode_key(key))
 
 
 @pytest.mark.parametrize("algorithm", ["ECDSA-P256", "RSA-2048"])
@@ -39,7 +40,7 @@ def test_a_key_file_with_the_right_public_half_does_not_count() -> None:
 def test_a_certificate_needs_its_key_and_its_issuer() -> None:
     own, key = authority(), build.new_key()
     leaf = build.certificate(
-        profiles.kubelet_profile("w-1"), key.public_key(), own, days=1, at=build.utc_now()
+        profiles.kubelet_profile("w-1"), key.public_key(), own, days=1, at=clocks.utc_now()
     )
     assert possession.owned_certificate(leaf, pem.encode_key(key), own.certificate)
     assert not possession.owned_certificate(leaf, pem.encode_key(build.new_key()), own.certificate)

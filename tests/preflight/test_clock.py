@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.paths import PKI_DIR
-from kubeboot.pki import build
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes import tls
 from tests.fakes.host import FakeHost
@@ -27,14 +27,14 @@ OWN, OTHER = "192.0.2.11", "192.0.2.12"
 
 def found(host: FakeHost, ahead: float, cluster: bool = False) -> list[str]:
     """Return the messages of the Clock findings for a clock that is `ahead` seconds ahead."""
-    now = build.utc_now().timestamp() + ahead
+    now = clocks.utc_now().timestamp() + ahead
     stage = seeds.Stage(host, dataclasses.replace(seeds.FIT, clock=now))
     stage.cluster = ClusterToJoin() if cluster else None
     return [finding.message for finding in stage.findings() if finding.name == "Clock"]
 
 
 def with_authority(age: float) -> FakeHost:
-    made = authority(at=build.utc_now() - datetime.timedelta(seconds=age))
+    made = authority(at=clocks.utc_now() - datetime.timedelta(seconds=age))
     host = seeds.fit()
     host.write(f"{PKI_DIR}/ca.crt", made.certificate)
     host.write(f"{PKI_DIR}/etcd/ca.crt", b"damaged")
@@ -67,5 +67,5 @@ def test_a_clock_that_differs_from_the_other_control_planes_is_reported() -> Non
         assert found(host, 0) == found(host, 500) == []
         for ahead in (730 * DAY, -20 * DAY):
             [message] = found(host, ahead)
-            assert message.endswith(f"{build.utc_now():%Y-%m-%d %H:%M}") and OTHER in message
+            assert message.endswith(f"{clocks.utc_now():%Y-%m-%d %H:%M}") and OTHER in message
         assert found(host, 730 * DAY, cluster=True) == [], "which is compared with the clock of that"

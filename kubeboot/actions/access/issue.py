@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Callable, Iterator
 from urllib.parse import urlsplit
 
-from kubeboot import errors, render, unknown
+from kubeboot import clocks, errors, render, unknown
 from kubeboot.actions.access import signing
 from kubeboot.components.cluster import grant_limits
 from kubeboot.components.rotation import rotation_steps
@@ -142,7 +142,7 @@ def _find_role_kind(api: ApiView, request: Request) -> str:
 
 def _warnings(api: ApiView, config: Kubeconfig) -> Iterator[str]:
     name, server = config.user, config.server
-    authorities, now = personal_access.client_authorities(api), build.utc_now()
+    authorities, now = personal_access.client_authorities(api), clocks.utc_now()
     for grant in personal_access.list_all(api):
         if grant.holder.name == name and grant.state(authorities, now) in ("valid", "unknown"):
             yield (

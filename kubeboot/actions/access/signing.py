@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 from pathlib import Path
 
-from kubeboot import errors, unknown, user_files, waiting
+from kubeboot import clocks, errors, unknown, user_files, waiting
 from kubeboot.components.kubelet import certificate as requests
 from kubeboot.kube.clients.client import Client
 from kubeboot.pki import build, inspect, pem
@@ -70,4 +70,4 @@ def read_signer(directory: str, authorities: bytes) -> build.KeyPair:
 def with_key(signer: build.KeyPair, user: str, key: pem.PrivateKey, ttl: datetime.timedelta) -> bytes:
     """Sign the certificate on this computer."""
     days = ttl / datetime.timedelta(days=1)
-    return build.certificate(Profile(user), key.public_key(), signer, days=days, at=build.utc_now())
+    return build.certificate(Profile(user), key.public_key(), signer, days=days, at=clocks.utc_now())

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import yaml
 
-from kubeboot import errors, render, user_files
+from kubeboot import errors, installation, render, user_files
 from kubeboot.components.optional_addons import objects
 from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_kinds
 from kubeboot.config import addons, plain_addons
@@ -59,7 +59,7 @@ class OtherAddons:
 
     def _definitions(self, group: str) -> dict[Kind, Definition]:
         found = {}
-        homes = (render.template_directory("addons"), self._directory.parent)
+        homes = (installation.TEMPLATES / "addons", self._directory.parent)
         for directory in (path for home in homes for path in sorted(home.glob("[!.]*/"))):
             with contextlib.suppress(*_UNREADABLE):
                 addon = _read(directory)

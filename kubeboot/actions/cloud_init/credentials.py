@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
+from kubeboot import clocks
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.pki import build, kubeconfig, pem, profiles, sealed, tokens
 
@@ -28,7 +29,7 @@ class Credentials:
 def generate(spec: ClusterSpec) -> Credentials:
     """Create a CA, a bootstrap token and a certificate key."""
     key, days = build.new_key(spec.certificates.algorithm), spec.certificates.ca_validity_days
-    certificate = build.authority(_CA.common_name, key, days=days, at=build.utc_now())
+    certificate = build.authority(_CA.common_name, key, days=days, at=clocks.utc_now())
     authority = build.KeyPair(certificate, pem.encode_key(key))
     return Credentials(authority, tokens.generate().text, sealed.new_key())
 
@@ -37,7 +38,7 @@ def admin_kubeconfig(spec: ClusterSpec, authority: build.KeyPair, endpoint: str)
     """Return an administrator's kubeconfig, which works as soon as the cluster runs at `endpoint`."""
     key, days = build.new_key(spec.certificates.algorithm), spec.certificates.validity_days
     certificate = build.certificate(
-        _ADMIN.profile, key.public_key(), authority, days=days, at=build.utc_now()
+        _ADMIN.profile, key.public_key(), authority, days=days, at=clocks.utc_now()
     )
     return kubeconfig.encode(
         kubeconfig.Kubeconfig(

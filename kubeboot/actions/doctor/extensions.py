@@ -9,7 +9,6 @@ from kubeboot import clocks
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.object_status import conditions
-from kubeboot.pki import build
 from kubeboot.preflight.model import Finding
 from kubeboot.quoting import arg
 
@@ -42,7 +41,7 @@ def unavailable_apis(services: Iterable[Object]) -> Iterator[Finding]:
 
 def ending_namespaces(context: DoctorContext) -> Iterable[Finding]:
     """Report namespaces that are stuck in Terminating."""
-    now = build.utc_now() - context.status.skew
+    now = clocks.utc_now() - context.status.skew
     for namespace in context.list_objects("Namespace"):
         meta = namespace["metadata"]
         since = clocks.parse(meta.get("deletionTimestamp"))

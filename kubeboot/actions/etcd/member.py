@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 
-from kubeboot import errors
+from kubeboot import clocks, errors
 from kubeboot.actions.etcd import local
 from kubeboot.actions.machine import artifact_source, cluster_access, membership, unfinished_repair
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
@@ -222,7 +222,7 @@ def create_client_access(invited: EtcdInvitation) -> EtcdAccess:
     """Return the URLs and a new client certificate with which control planes can use this etcd."""
     row = next(row for row in profiles.CERTIFICATES if row.name == client_certificate.NAME)
     profile = profiles.Profile(row.common_name, usages=row.usages)
-    key, at = build.new_key(invited.spec.certificates.algorithm), build.utc_now()
+    key, at = build.new_key(invited.spec.certificates.algorithm), clocks.utc_now()
     signer = build.KeyPair(invited.authority, invited.key)
     days, recipients = client_certificate.days(signer, at), invited.spec.etcd.snapshots.recipients
     certificate = build.certificate(profile, key.public_key(), signer, days=days, at=at)

@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TypeVar
 
-from kubeboot import errors, read_only, retries, timeouts, unknown, user_files, waiting
+from kubeboot import clocks, errors, read_only, retries, timeouts, unknown, user_files, waiting
 from kubeboot.actions.options import TokenCreateOptions, TokenCreateResult
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.credentials import shared_certs
@@ -105,7 +105,7 @@ def create_token(api: Api, options: TokenCreateOptions) -> TokenCreateResult:
     """Create a bootstrap token, and wait until machines can join with it."""
     cluster.require_own(api)
     token = tokens.parse(options.token.reveal()) if options.token else tokens.generate()
-    expires = build.utc_now() + options.ttl if options.ttl else None
+    expires = clocks.utc_now() + options.ttl if options.ttl else None
     usages, groups = options.usages or bootstrap_tokens.USAGES, options.groups or (tokens.BOOTSTRAP_GROUP,)
     bootstrap_tokens.create(
         api, bootstrap_tokens.StoredToken(token, expires, options.description, usages, groups)
@@ -208,7 +208,7 @@ def _sign_administrator(authority: build.KeyPair) -> build.KeyPair:
     """Issue a one-day certificate for the group system:masters, which does not depend on RBAC objects."""
     key = build.new_key()
     certificate = build.certificate(
-        _SUPER_ADMIN.profile, key.public_key(), authority, days=1, at=build.utc_now()
+        _SUPER_ADMIN.profile, key.public_key(), authority, days=1, at=clocks.utc_now()
     )
     return build.KeyPair(certificate, pem.encode_key(key))
 
@@ -327,7 +327,7 @@ def _temporary_super_admin(host: HostView) -> bytes | None:
         return None
     certificate, key = (host.read(f"{PKI_DIR}/{name}") or b"" for name in ("ca.crt", "ca.key"))
     is_issuer = inspect.is_issued_by(config.certificate, certificate)
-    if not is_issuer or inspect.authority_problems(certificate, key, at=build.utc_now()):
+    if not is_issuer or inspect.authority_problems(certificate, key, at=clocks.utc_now()):
         return None
     pair = _sign_administrator(build.KeyPair(certificate, key))
     return pki_kubeconfig.encode(dataclasses.replace(config, certificate=pair.certificate, key=pair.key))

@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, TypeVar
 
-from kubeboot import unknown
+from kubeboot import clocks, unknown
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import bootstrap_tokens
@@ -17,7 +17,7 @@ from kubeboot.kube.etcd.stored_api import StoredApi
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
-from kubeboot.pki import build, stored_secret, tokens
+from kubeboot.pki import stored_secret, tokens
 
 T = TypeVar("T")
 
@@ -64,7 +64,7 @@ class State:
     @functools.cached_property
     def tokens(self) -> Mapping[str, bootstrap_tokens.StoredToken | None]:
         """The bootstrap tokens by ID, without those that have expired. An undecryptable one is None."""
-        secrets, now = self.api.list("v1", "Secret", KUBE_SYSTEM), build.utc_now()
+        secrets, now = self.api.list("v1", "Secret", KUBE_SYSTEM), clocks.utc_now()
         readable = (bootstrap_tokens.from_secret({**each, "type": tokens.SECRET_TYPE}) for each in secrets)
         return {
             **{name: None for name, message in self.objects(stored_objects.TOKENS).items() if not message},

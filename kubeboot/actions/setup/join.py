@@ -10,7 +10,6 @@ from collections.abc import Mapping
 
 from kubeboot import errors
 from kubeboot.actions.etcd import local as etcd_local
-from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import (
     affiliation,
     artifact_source,
@@ -122,7 +121,11 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     else:
         problem = endpoint_check.check(local_api, machine.host, machine.spec, emit, waits=outcome.changed > 0)
     advice = ": join one more control plane"
-    voters = etcd_member.warn_if_even(access.etcd, emit, advice) if machine.runs_etcd else 0
+    voters = 0
+    if machine.runs_etcd:
+        from kubeboot.actions.etcd import member as etcd_member  # slow, and Python 3.11 has no lazy imports
+
+        voters = etcd_member.warn_if_even(access.etcd, emit, advice)
     has_node = options.role != "load_balancer"
     return JoinResult(
         outcome.changed,

@@ -14,7 +14,7 @@ import datetime
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors, timeouts, unknown
+from kubeboot import clocks, errors, timeouts, unknown
 from kubeboot.actions.options import InitOptions
 from kubeboot.components.kubelet import serving
 from kubeboot.components.node import first_boot
@@ -66,7 +66,7 @@ def _find_age(host: LocalView, authority: bytes) -> str | None:
         return None
     with contextlib.suppress(ValueError):  # The step that reads the CA reports a damaged one.
         created = pem.certificates(authority)[0].not_valid_before_utc + build.CLOCK_TOLERANCE
-        if build.utc_now() - created > _USER_DATA_LIFETIME:
+        if clocks.utc_now() - created > _USER_DATA_LIFETIME:
             return f"this user data is from {created:%Y-%m-%d %H:%M} UTC, so its cluster may already exist"
     return None
 

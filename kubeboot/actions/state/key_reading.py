@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import BinaryIO, TypeVar
 
-from kubeboot import retries, unknown, waiting
+from kubeboot import clocks, retries, unknown, waiting
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.state import key_groups, key_witnesses
 from kubeboot.actions.state.holding import API_SERVER, ETCD, Holding, Program
@@ -137,7 +137,7 @@ def _sign_again(
             spec.certificates.ca_validity_days,
         )
         for key in filter(None, {group.read(each.keys).key for each in machines}):
-            certificate = build.authority(name, pem.private_key(key), days=days, at=build.utc_now())
+            certificate = build.authority(name, pem.private_key(key), days=days, at=clocks.utc_now())
             if not leaves[group.subject] or key_witnesses.has_signed(certificate, leaves[group.subject]):
                 yield certificate
 

@@ -11,6 +11,7 @@ import functools
 import re
 from collections.abc import Iterable, Sequence
 
+from kubeboot import clocks
 from kubeboot.config import security
 from kubeboot.config.security import PodSecurity
 from kubeboot.config.spec import ClusterSpec
@@ -24,7 +25,6 @@ from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.personal_access import Grant
 from kubeboot.kube.objects.pod_security import BASELINE, ENFORCE, RESTRICTED
 from kubeboot.kube.records import addon_records
-from kubeboot.pki import build
 from kubeboot.quoting import arg
 from kubeboot.steps import objects
 
@@ -192,7 +192,7 @@ class LimitGrants(objects.ApiStep):
 
     def _assess_all(self, api: ApiView) -> list[tuple[Grant, Refusal | Unlabelled | None]]:
         grants = personal_access.list_all(api)
-        authorities, now = personal_access.client_authorities(api) if grants else (), build.utc_now()
+        authorities, now = personal_access.client_authorities(api) if grants else (), clocks.utc_now()
         administrators = {grant.holder for grant in grants if _is_administrator(grant)}
         usable = [
             grant

@@ -9,6 +9,7 @@ import dataclasses
 import functools
 from collections.abc import Iterable, Sequence
 
+from kubeboot import clocks
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.credentials import certificates
 from kubeboot.config.spec import ClusterSpec
@@ -55,7 +56,7 @@ def _signer(host: HostView) -> build.KeyPair:
 
 def _if_signable(host: HostView, cause: str, drift: Drift) -> Check:
     signer = _signer(host)
-    if not inspect.authority_problems(signer.certificate, signer.key, at=build.utc_now()):
+    if not inspect.authority_problems(signer.certificate, signer.key, at=clocks.utc_now()):
         return drift
     return Blocked(
         f"{cause}, and another admin.conf cannot be issued without the key of the cluster CA",
@@ -114,7 +115,7 @@ class EnsureAdminGroup(objects.ApiStep):
         settings = (cluster_description.read_description(host) or ClusterSpec()).certificates
         key, profile = build.new_key(settings.algorithm), profiles.administrator(group).profile
         certificate = build.certificate(
-            profile, key.public_key(), _signer(host), days=settings.validity_days, at=build.utc_now()
+            profile, key.public_key(), _signer(host), days=settings.validity_days, at=clocks.utc_now()
         )
         config = kubeconfig.decode(host.read(ADMIN_CONF) or b"")
         renewed = dataclasses.replace(config, certificate=certificate, key=pem.encode_key(key))

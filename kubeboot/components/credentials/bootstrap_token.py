@@ -5,13 +5,13 @@ from __future__ import annotations
 import dataclasses
 import datetime
 
-from kubeboot import errors, timeouts
+from kubeboot import clocks, errors, timeouts
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Key, Secret, Values
 from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.kube.clients.api import ApiView
-from kubeboot.pki import build, tokens
+from kubeboot.pki import tokens
 from kubeboot.quoting import arg
 from kubeboot.steps import objects, pod_logs
 
@@ -29,7 +29,7 @@ class InitToken:
     """The token that `kubeboot init` needs: the one from --token, or else the one with DESCRIPTION."""
 
     requested: RequestedToken = None
-    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
+    clock: clocks.Clock = dataclasses.field(default=clocks.utc_now, repr=False)
 
     def find(self, api: ApiView) -> bootstrap_tokens.StoredToken | None:
         """Return the matching valid token that expires last, or None."""
@@ -102,7 +102,7 @@ def steps(
     node: NodeSettings,
     requested: RequestedToken = None,
     ttl: datetime.timedelta = timeouts.TOKEN_LIFETIME,
-    clock: build.Clock = build.utc_now,
+    clock: clocks.Clock = clocks.utc_now,
 ) -> tuple[Step, ...]:
     """Return the step that creates the token. A token with a `ttl` of zero does not expire."""
     init_token = InitToken(requested, clock)

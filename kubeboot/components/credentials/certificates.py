@@ -12,6 +12,7 @@ import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 
+from kubeboot import clocks
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -37,7 +38,7 @@ class EnsureCertificate(Step):
     profile: profiles.Profile
     days: int
     algorithm: str = "ECDSA-P256"
-    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
+    clock: clocks.Clock = dataclasses.field(default=clocks.utc_now, repr=False)
 
     @property
     def files(self) -> PairFiles:
@@ -137,7 +138,9 @@ def site(spec: ClusterSpec, node: NodeSettings) -> profiles.CertificateSettings:
     )
 
 
-def init_steps(spec: ClusterSpec, node: NodeSettings, clock: build.Clock = build.utc_now) -> tuple[Step, ...]:
+def init_steps(
+    spec: ClusterSpec, node: NodeSettings, clock: clocks.Clock = clocks.utc_now
+) -> tuple[Step, ...]:
     """Return the steps for the complete PKI of the first control plane."""
     pair = EnsureKeyPair(
         id="pki/sa",
@@ -150,7 +153,7 @@ def init_steps(spec: ClusterSpec, node: NodeSettings, clock: build.Clock = build
 
 
 def control_plane_steps(
-    spec: ClusterSpec, node: NodeSettings, clock: build.Clock = build.utc_now
+    spec: ClusterSpec, node: NodeSettings, clock: clocks.Clock = clocks.utc_now
 ) -> tuple[Step, ...]:
     """Return the steps for the certificates that each control plane signs for itself."""
     signers = {row.name for row in control_plane_authorities(spec)}
@@ -163,7 +166,7 @@ def certificate_steps(
     spec: ClusterSpec,
     node: NodeSettings,
     rows: Iterable[profiles.Certificate],
-    clock: build.Clock = build.utc_now,
+    clock: clocks.Clock = clocks.utc_now,
     kind: Callable[..., Step] | None = None,
 ) -> tuple[Step, ...]:
     """Return one step for each certificate. `kind` is the step class, by default EnsureCertificate."""
@@ -179,7 +182,7 @@ def worker_steps(node: NodeSettings, authority: bytes) -> tuple[Step, ...]:
 
 
 def authority_step(
-    row: profiles.Authority, spec: ClusterSpec, node: NodeSettings, clock: build.Clock
+    row: profiles.Authority, spec: ClusterSpec, node: NodeSettings, clock: clocks.Clock
 ) -> Step:
     """Return the step that creates a CA."""
     signed = (leaf for leaf in profiles.CERTIFICATES if leaf.signer == row.name)
@@ -201,7 +204,7 @@ def _certificate(
     site_values: profiles.CertificateSettings,
     spec: ClusterSpec,
     node: NodeSettings,
-    clock: build.Clock,
+    clock: clocks.Clock,
     kind: Callable[..., Step],
 ) -> Step:
     return kind(
@@ -348,7 +351,7 @@ class EnsureAuthority(Step):
     leaves: tuple[PairFiles, ...]
     days: int
     algorithm: str = "ECDSA-P256"
-    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
+    clock: clocks.Clock = dataclasses.field(default=clocks.utc_now, repr=False)
 
     @property
     def files(self) -> PairFiles:

@@ -6,6 +6,7 @@ import dataclasses
 import posixpath
 from collections.abc import Callable, Sequence
 
+from kubeboot import clocks
 from kubeboot.components.credentials import admin_group, certificates
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
@@ -47,7 +48,7 @@ class EnsureKubeconfig(Step):
     tls_server_name: str
     days: int
     algorithm: str = "ECDSA-P256"
-    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
+    clock: clocks.Clock = dataclasses.field(default=clocks.utc_now, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         return _check(self.identity.path, view, values, self._problems)
@@ -179,7 +180,7 @@ class EnsureComponentKubeconfig(files.FileStep):
 
 
 def init_steps(
-    spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: build.Clock = build.utc_now
+    spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: clocks.Clock = clocks.utc_now
 ) -> tuple[Step, ...]:
     """Return the steps for all kubeconfigs of the first control plane and for its kubelet's certificate.
 
@@ -195,21 +196,21 @@ def join_steps(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> tup
 
     The kubelet starts long before this machine's API server, so it connects through haproxy to the others.
     """
-    all_steps = _client_steps(spec, node, control_plane, build.utc_now)
+    all_steps = _client_steps(spec, node, control_plane, clocks.utc_now)
     clients = (step for step in all_steps if step.id != "kubeconfig/super-admin")
     kubelet = kubelet_kubeconfig.step(spec, node, _kubelet_servers(spec, node)[::-1])
-    return (*clients, kubelet, _kubelet_certificate(spec, node, build.utc_now))
+    return (*clients, kubelet, _kubelet_certificate(spec, node, clocks.utc_now))
 
 
 def super_admin_step(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> Step:
     """Return the step that updates super-admin.conf if it exists, as on the first control plane."""
     row = next(row for row in profiles.IDENTITIES if row.name == "super-admin")
     server = f"https://{control_plane}"
-    return _administrator_step(row, server, spec, node, build.utc_now, kind=RenewKubeconfig)
+    return _administrator_step(row, server, spec, node, clocks.utc_now, kind=RenewKubeconfig)
 
 
 def _client_steps(
-    spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: build.Clock
+    spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: clocks.Clock
 ) -> tuple[Step, ...]:
     kinds = {"admin": EnsureAdmin, "super-admin": EnsureSuperAdmin}
     server, rows = f"https://{control_plane}", profiles.IDENTITIES
@@ -232,7 +233,7 @@ def _own_api_server(spec: ClusterSpec, node: NodeSettings) -> str:
 
 
 def _component_steps(
-    row: profiles.Identity, spec: ClusterSpec, node: NodeSettings, clock: build.Clock
+    row: profiles.Identity, spec: ClusterSpec, node: NodeSettings, clock: clocks.Clock
 ) -> tuple[Step, ...]:
     certificate = next(each for each in profiles.CERTIFICATES if each.name == row.name)
     own = EnsureComponentKubeconfig(
@@ -270,7 +271,7 @@ def _administrator_step(
     server: str,
     spec: ClusterSpec,
     node: NodeSettings,
-    clock: build.Clock,
+    clock: clocks.Clock,
     kind: type[EnsureKubeconfig],
 ) -> Step:
     return kind(
@@ -288,7 +289,7 @@ def _administrator_step(
     )
 
 
-def _kubelet_certificate(spec: ClusterSpec, node: NodeSettings, clock: build.Clock) -> Step:
+def _kubelet_certificate(spec: ClusterSpec, node: NodeSettings, clock: clocks.Clock) -> Step:
     return certificate.EnsureKubeletCertificate(
         id="kubelet/client-certificate",
         title="Issue the kubelet's client certificate",

@@ -9,6 +9,7 @@ import posixpath
 from collections.abc import Iterator, Sequence
 from typing import Literal
 
+from kubeboot import clocks
 from kubeboot.components.credentials import certificate_timer, certificates
 from kubeboot.components.kubelet import certificate as kubelet_certificate
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
@@ -152,7 +153,7 @@ class RenewCertificate(Step):
     certificate: MachineCertificate
     signer: Secret[build.KeyPair]
     days: int
-    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
+    clock: clocks.Clock = dataclasses.field(default=clocks.utc_now, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         pair, path = self._pair(view.host), self.certificate.path

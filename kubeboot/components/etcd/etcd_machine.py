@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import render
+from kubeboot import clocks, render
 from kubeboot.components.cluster import settings_copy
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.credentials import certificates, shared_certs
@@ -14,7 +14,7 @@ from kubeboot.engine.step import Step
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import PEER_PORT
 from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR
-from kubeboot.pki import addresses, build, profiles
+from kubeboot.pki import addresses, profiles
 from kubeboot.steps import files
 
 DESCRIPTION = f"{KUBERNETES_DIR}/etcd-machine.yaml"
@@ -30,7 +30,7 @@ def pki_steps(spec: ClusterSpec, node: NodeSettings, invited: EtcdInvitation | N
 
 def _authority(spec: ClusterSpec, node: NodeSettings, invited: EtcdInvitation | None) -> Step:
     if invited is None:
-        return certificates.authority_step(certificates.ETCD_AUTHORITY, spec, node, build.utc_now)
+        return certificates.authority_step(certificates.ETCD_AUTHORITY, spec, node, clocks.utc_now)
     file = certificates.ETCD_AUTHORITY.file
     ca_files = {f"{file}.crt": invited.authority, f"{file}.key": invited.key}
     return shared_certs.authority_step(node.name, certificates.ETCD_AUTHORITY, ca_files)

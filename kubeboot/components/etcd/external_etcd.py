@@ -7,6 +7,7 @@ import datetime
 import posixpath
 from collections.abc import Mapping
 
+from kubeboot import clocks
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import RUNS, Volume
 from kubeboot.components.etcd import client_certificate, local_member
@@ -17,7 +18,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.paths import PKI_DIR
-from kubeboot.pki import addresses, build, sealed
+from kubeboot.pki import addresses, sealed
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files as file_steps
 from kubeboot.steps.restarts import API_SERVER, read_api_server
@@ -93,7 +94,7 @@ class EnsureClientCertificate(EnsureClientFile):
         own = view.host.read(self.path) or b""
         if own != self.data and client_certificate.is_equivalent(own, self.data):
             return dataclasses.replace(self, data=own).check(view, values)
-        result, soon = super().check(view, values), build.utc_now() + _NOTICE
+        result, soon = super().check(view, values), clocks.utc_now() + _NOTICE
         if isinstance(result, Ok) and client_certificate.has_expired(own, soon):
             end = client_certificate.expiry(own)
             return Ok(f"{self.path} is valid only until {end:%Y-%m-%d}, and kubeboot cannot renew it")

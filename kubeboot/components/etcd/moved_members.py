@@ -11,7 +11,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 
-from kubeboot import render
+from kubeboot import clocks, render
 from kubeboot.components.control_plane.api_server_pause import EndStaticPods
 from kubeboot.components.control_plane.static_pod import RUNS, with_new_inputs
 from kubeboot.components.credentials import certificates
@@ -84,7 +84,7 @@ class EnsureAddresses(Step):
     pair: certificates.PairFiles
     signer: certificates.PairFiles
     addresses: tuple[str, ...]
-    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
+    clock: clocks.Clock = dataclasses.field(default=clocks.utc_now, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         try:

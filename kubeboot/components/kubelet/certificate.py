@@ -14,7 +14,7 @@ import posixpath
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import clocks, errors
 from kubeboot.components.credentials import certificates
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -42,7 +42,7 @@ class ClientIdentity:
 
     profile: profiles.Profile
     authority: bytes
-    clock: build.Clock
+    clock: clocks.Clock
 
     def problems(self, data: bytes) -> tuple[str, ...]:
         """Return the problems of a certificate and key file. Renewal is left to the kubelet."""
@@ -124,7 +124,7 @@ class EnsureKubeletCertificate(Step):
     profile: profiles.Profile
     days: int
     algorithm: str = "ECDSA-P256"
-    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
+    clock: clocks.Clock = dataclasses.field(default=clocks.utc_now, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         signer = values.get(certificates.CA)
@@ -331,7 +331,7 @@ class EnsureKubeletCertificateByToken(Step):
 
 
 def worker_steps(
-    spec: ClusterSpec, node: NodeSettings, authority: bytes, clock: build.Clock = build.utc_now
+    spec: ClusterSpec, node: NodeSettings, authority: bytes, clock: clocks.Clock = clocks.utc_now
 ) -> tuple[Step, ...]:
     """Return the steps for a worker's certificate. `authority` is the cluster's CA certificate (PEM)."""
     identity = ClientIdentity(profiles.kubelet_profile(node.name), authority, clock)

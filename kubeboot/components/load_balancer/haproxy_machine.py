@@ -8,6 +8,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
+from kubeboot import clocks
 from kubeboot.components.credentials import certificates
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -17,7 +18,7 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView
 from kubeboot.paths import KUBERNETES_DIR
-from kubeboot.pki import addresses, build, kubeconfig, profiles, tokens
+from kubeboot.pki import addresses, kubeconfig, profiles, tokens
 from kubeboot.steps import files, objects
 
 KUBECONFIG = f"{KUBERNETES_DIR}/load-balancer.conf"
@@ -29,7 +30,7 @@ class EnsureBalancerToken(Step):
     """A valid token. The haproxy updater renews it long before it expires."""
 
     days: int
-    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
+    clock: clocks.Clock = dataclasses.field(default=clocks.utc_now, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         data = view.host.read(TOKEN)
@@ -76,7 +77,7 @@ def token_expiry(token: bytes) -> float | None:
 
 
 def steps(
-    spec: ClusterSpec, node: NodeSettings, authority: bytes, clock: build.Clock = build.utc_now
+    spec: ClusterSpec, node: NodeSettings, authority: bytes, clock: clocks.Clock = clocks.utc_now
 ) -> tuple[Step, ...]:
     """Return the steps for the token, which is requested with the join token, and for its kubeconfig."""
     config = kubeconfig.Kubeconfig(

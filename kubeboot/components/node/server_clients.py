@@ -22,7 +22,7 @@ from kubeboot.kube.etcd.lease import LEASE
 from kubeboot.kube.etcd.stored_api import StoredApi
 from kubeboot.kube.objects import cluster, configmaps, object_status
 from kubeboot.kube.objects.names import shortened
-from kubeboot.pki import addresses, build
+from kubeboot.pki import addresses
 from kubeboot.steps import objects
 
 IN_USE = "KB_ENDPOINT_IN_USE"
@@ -199,7 +199,7 @@ def _read_clock(api: ApiView, node: Object) -> float:
     leases = api.list(*LEASE, "kube-node-lease", fields=f"metadata.name={_name(node)}")
     renewed = next((each.get("spec", {}).get("renewTime") for each in leases), None)
     time = clocks.seconds_of(renewed) if object_status.is_ready(node) else None
-    return build.utc_now().timestamp() if time is None else time
+    return clocks.utc_now().timestamp() if time is None else time
 
 
 def _serves_since(api: ApiView, node: Object) -> float:

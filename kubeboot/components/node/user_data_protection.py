@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Set
 
+from kubeboot import clocks
 from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
 from kubeboot.components.network import metadata_block
 from kubeboot.components.network.metadata_block import UNIT_FILE, EnsureBlocked
@@ -19,7 +20,7 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import bootstrap_tokens, discovery
 from kubeboot.kube.clients.api import if_permitted
 from kubeboot.paths import PKI_DIR
-from kubeboot.pki import build, kubeconfig
+from kubeboot.pki import kubeconfig
 from kubeboot.pki.tokens import BootstrapToken
 from kubeboot.steps import objects
 from kubeboot.unknown import Unknown
@@ -106,6 +107,6 @@ def _check_tokens(view: View, tokens: Set[BootstrapToken]) -> Check:
         address = kubeconfig.decode(config).server.partition("://")[2]
         is_valid = discovery.is_signed_with_any(address, view.host.read(_AUTHORITY) or b"", tokens)
     else:
-        now = build.utc_now()
+        now = clocks.utc_now()
         is_valid = any(each.token in tokens and not (each.expires and each.expires <= now) for each in stored)
     return _block("a valid token", "delete it with `kubeboot token delete ID`") if is_valid else Ok()

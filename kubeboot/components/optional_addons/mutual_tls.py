@@ -9,7 +9,7 @@ import base64
 import datetime
 from collections.abc import Iterable, Iterator
 
-from kubeboot import render
+from kubeboot import clocks, render
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Object
@@ -43,7 +43,7 @@ class EnsureCertificates(ApiStep):
         found = [(_read_files(view.api.get(*key)), profile) for key, profile in self.secrets]
         authorities = {authority for (authority, _, _), _ in found}
         if len(authorities) == 1 and not any(
-            inspect.problems(certificate, key, profile, authority, at=build.utc_now())
+            inspect.problems(certificate, key, profile, authority, at=clocks.utc_now())
             for (authority, certificate, key), profile in found
         ):
             return Ok()
@@ -51,7 +51,7 @@ class EnsureCertificates(ApiStep):
         return Drift(f"issue the certificates in {names}", "change" if any(authorities) else "create")
 
     def apply(self, target: Target, values: Values) -> None:
-        at, signing_key = build.utc_now() - _BACKDATED, build.new_key()
+        at, signing_key = clocks.utc_now() - _BACKDATED, build.new_key()
         authority = build.authority("kubeboot-addon-ca", signing_key, days=_DAYS, at=at)
         signer = build.KeyPair(authority, pem.encode_key(signing_key))
         for secret, profile in self.secrets:

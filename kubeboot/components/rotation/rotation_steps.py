@@ -12,7 +12,7 @@ import secrets
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import clocks, errors, render
 from kubeboot.components.control_plane import signing_certificate
 from kubeboot.components.control_plane.static_pod import PodReader
 from kubeboot.components.credentials import certificates, shared_certs
@@ -100,7 +100,7 @@ def new_pair(subject: str, spec: ClusterSpec, old: build.KeyPair | None = None) 
         return build.KeyPair(pem.encode_public_key(key.public_key()), pem.encode_key(key))
     row = authority_row(subject)
     days = spec.certificates.ca_validity_days
-    certificate = build.authority(row.common_name, key, days=days, at=build.utc_now())
+    certificate = build.authority(row.common_name, key, days=days, at=clocks.utc_now())
     return build.KeyPair(certificate, pem.encode_key(key))
 
 
@@ -110,8 +110,8 @@ def require_bridge(pairs: Pairs) -> None:
     openssl does not count a cross-signed CA against a path length constraint, but Go does.
     """
     try:
-        build.cross_signed(pairs.new.certificate, pairs.old, at=build.utc_now())
-        build.cross_signed(pairs.old.certificate, pairs.new, at=build.utc_now())
+        build.cross_signed(pairs.new.certificate, pairs.old, at=clocks.utc_now())
+        build.cross_signed(pairs.old.certificate, pairs.new, at=clocks.utc_now())
         problem = (
             ""
             if inspect.allows_authorities(pem.certificates(pairs.old.certificate)[0])

@@ -46,14 +46,14 @@ def probing(
     machines: Sequence[Machine],
     prompter: LoginPrompter,
     named: Sequence[Named],
-    meanwhile: Callable[[], None] = lambda: None,
+    meanwhile: Callable[[Callable[[], bool]], None] = lambda is_over: None,
     on_found: Callable[[Found], None] = lambda cluster: None,
 ) -> Iterator[Survey]:
     """Raise Occupied if a machine is not in the named cluster. The logins last until the block ends."""
     prompter.expect(machines)
     with Connector(lambda event: None, prompter, takes_over=False) as connector:
         readings = [connector.connect_and_read(machine, _read) for machine in machines]
-        meanwhile()
+        meanwhile(lambda: all(each.done() for each in readings))
         while (pending := [each for each in readings if not each.done()]) and not any(_results(readings)):
             wait(pending, return_when=FIRST_COMPLETED)
         wait(readings, GRACE)

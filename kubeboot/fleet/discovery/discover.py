@@ -11,7 +11,7 @@ import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 
-from kubeboot import errors, read_only, retries, waiting
+from kubeboot import clocks, errors, read_only, retries, waiting
 from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
@@ -164,7 +164,7 @@ def require_same_time(machines: Sequence[ConnectedMachine]) -> None:
     early = all(seconds > build.CLOCK_TOLERANCE.total_seconds() for seconds in ahead)
     late = all(seconds < -_SHORTEST_LIFE.total_seconds() / 2 for seconds in ahead)
     if ahead and (early or late):
-        here = build.utc_now()
+        here = clocks.utc_now()
         there = here - datetime.timedelta(seconds=ahead[0])
         raise errors.PreflightFailed(
             f"this computer's clock shows {here:%Y-%m-%d %H:%M} UTC, but the clock of {machines[0].name} "

@@ -7,6 +7,7 @@ import dataclasses
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
 
+from kubeboot import clocks
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.kubelet import serving
 from kubeboot.components.rotation import rotation_steps, service_account_tokens
@@ -101,7 +102,7 @@ def _status(
 ) -> int:
     """Return the status of a request with a new certificate signed by this CA."""
     key = build.new_key()
-    certificate = build.certificate(profile, key.public_key(), signer, days=1, at=build.utc_now())
+    certificate = build.certificate(profile, key.public_key(), signer, days=1, at=clocks.utc_now())
     endpoint = dataclasses.replace(
         endpoint, certificate=certificate, key=pem.encode_key(key), tls_server_name=profiles.SERVER_NAME
     )

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
 from kubeboot import unknown, waiting
+from kubeboot.clocks import utc_now
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.components.rotation import service_account_tokens as tokens
 from kubeboot.components.rotation.rotation_steps import Pairs, Use
@@ -24,7 +25,6 @@ from kubeboot.kube.objects.names import full_name
 from kubeboot.kube.records.rotation_record import STAGES, Rotation, StageName
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build
-from kubeboot.pki.build import utc_now
 
 REREAD = 75.0
 """Seconds until every client has reread a file. client-go and the API server check once a minute."""

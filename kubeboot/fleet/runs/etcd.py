@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping
 
-from kubeboot import errors, retries, unknown
+from kubeboot import clocks, errors, retries, unknown
 from kubeboot.actions.etcd import member
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.components.etcd import client_certificate, etcd_machine, local_member
@@ -54,7 +54,7 @@ class EtcdMachines:
         if self.invitation is None:
             return {}
         signer = build.KeyPair(self.invitation.authority, self.invitation.key)
-        return client_certificate.renewed(shared_files, signer, build.utc_now())
+        return client_certificate.renewed(shared_files, signer, clocks.utc_now())
 
     def with_member_urls(
         self, spec: ClusterSpec, existing_spec: ClusterSpec, joining: Iterable[str], removed: Iterable[str]

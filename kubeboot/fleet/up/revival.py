@@ -6,7 +6,7 @@ import dataclasses
 import functools
 from collections.abc import Container, Mapping
 
-from kubeboot import errors
+from kubeboot import clocks, errors
 from kubeboot.actions.etcd import member
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
@@ -40,7 +40,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import LazyApi
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.paths import PKI_DIR
-from kubeboot.pki import addresses, build, sealed
+from kubeboot.pki import addresses, sealed
 from kubeboot.plans import revival as plans
 from kubeboot.plans.revival import for_preflight
 from kubeboot.steps.units import EnsureUnit
@@ -90,7 +90,7 @@ def _plan(
     held = {**own.keys, **keys}
     has_client = all(map(held.get, sealed.EXTERNAL_ETCD_FILES))
     certificate = held.get(client_certificate.FILE, b"")
-    if own.external and (not has_client or client_certificate.has_expired(certificate, build.utc_now())):
+    if own.external and (not has_client or client_certificate.has_expired(certificate, clocks.utc_now())):
         keys = {**keys, **etcd_files}
     task, node = _whole(_own_factory(run, revival, machine, own), machine, keys)
     setup = driver.Setup(own, machine.view(), task.plan, node, bool(task.former_addresses))

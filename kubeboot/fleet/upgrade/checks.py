@@ -7,7 +7,7 @@ import functools
 import itertools
 from collections.abc import Callable, Iterable, Iterator
 
-from kubeboot import read_only, render
+from kubeboot import clocks, read_only, render
 from kubeboot.actions.setup import preflight
 from kubeboot.actions.status import status
 from kubeboot.components.cluster.addons import WORKLOADS
@@ -38,7 +38,6 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import describe_object
 from kubeboot.kube.objects import configmaps, edited_fields
-from kubeboot.pki import build
 from kubeboot.preflight import component_flags, kubelet_settings, pool_needs
 from kubeboot.preflight import upgrade as checks
 from kubeboot.preflight.checks import with_level
@@ -253,7 +252,7 @@ class _MachineChecks:
                 yield dataclasses.replace(finding, message=f"{self.task.name}: {finding.message}")
 
     def _certificates(self, view: HostView) -> Iterator[Finding]:
-        for certificate in status.read_certificates(view, build.utc_now()):
+        for certificate in status.read_certificates(view, clocks.utc_now()):
             if certificate.days_left is not None and certificate.days_left < _DAYS:
                 message = f"{certificate.path} expires in {certificate.days_left} days"
                 yield Finding("CertificateEnds", message, "run `sudo kubeboot certs renew` on that machine")

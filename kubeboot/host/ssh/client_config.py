@@ -9,6 +9,7 @@ import dataclasses
 import fnmatch
 import functools
 import getpass
+import importlib
 import os
 import pwd
 import re
@@ -280,6 +281,7 @@ def _parse_with_paramiko(source: Source, destination: str) -> tuple[Values, tupl
     files = (source.file,) if source.file else _FILES
     texts = (source.text,) if source.text is not None else tuple(_text(Path(f).expanduser()) for f in files)
     own_options = "".join(f"{name} {value}\n" for name, value in source.options)
+    vars(paramiko.config)["invoke"] = importlib.import_module("invoke")  # `Match exec` needs it.
     try:
         config = paramiko.SSHConfig.from_text("\nHost *\n".join((own_options, *texts)))
         options = config.lookup(destination)

@@ -6,10 +6,10 @@ import base64
 import datetime
 from collections.abc import Iterable, Mapping
 
-from kubeboot import errors
+from kubeboot import clocks, errors
 from kubeboot.kube.bootstrap import bootstrap_tokens, rbac
 from kubeboot.kube.clients.api import Api, ApiView, Object, get_if_allowed
-from kubeboot.pki import build, sealed, tokens
+from kubeboot.pki import sealed, tokens
 
 NAME = "kubeadm-certs"
 TTL = datetime.timedelta(hours=2)
@@ -17,7 +17,7 @@ DESCRIPTION = "Proxy for managing TTL for the kubeadm-certs secret"
 _UPLOAD_AGAIN = "run `kubeboot certs upload` on a control plane to upload the certificates and get a new key"
 
 
-def upload(api: Api, files: Mapping[str, bytes], key: str, clock: build.Clock = build.utc_now) -> None:
+def upload(api: Api, files: Mapping[str, bytes], key: str, clock: clocks.Clock = clocks.utc_now) -> None:
     """Encrypt and store files for two hours: the Secret is deleted with the expiring token that owns it."""
     for obj in rbac.reader_role("kubeadm:kubeadm-certs", "secrets", NAME, (rbac.BOOTSTRAPPERS,)):
         api.apply(obj)

@@ -556,7 +556,8 @@ class Client:
 def _encode(data: Object) -> bytes:
     """Return JSON without surrogate pairs, which the YAML parser of a server-side apply rejects."""
     text = json.dumps(data, ensure_ascii=False)
-    return re.sub("[\x7f-\uffff]", lambda found: f"\\u{ord(found[0]):04x}", text).encode()
+    # The class is negated, because compiling the range itself takes 5 ms.
+    return re.sub("[^\0-~\U00010000-\U0010ffff]", lambda found: f"\\u{ord(found[0]):04x}", text).encode()
 
 
 def _postpones_eviction(answer: Response) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
-from kubeboot import errors, outages, read_only, retries, unknown
+from kubeboot import clocks, errors, outages, read_only, retries, unknown
 from kubeboot.answer_limits import Lines, TooLarge
 from kubeboot.kube.clients import answers, http
 from kubeboot.kube.clients.api import ApiBusy, ApiTimeout, ApiUnavailable
@@ -54,7 +54,7 @@ class ClientCredentials:
     key: bytes = dataclasses.field(repr=False)
 
 
-def issue_credentials(authority: build.KeyPair, at: Callable[[], Any] = build.utc_now) -> ClientCredentials:
+def issue_credentials(authority: build.KeyPair, at: Callable[[], Any] = clocks.utc_now) -> ClientCredentials:
     """Issue a client certificate that is valid for a day, signed by the etcd CA and kept in memory."""
     certificate = next(
         certificate for certificate in profiles.CERTIFICATES if certificate.name == "etcd-healthcheck-client"

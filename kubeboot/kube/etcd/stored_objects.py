@@ -10,11 +10,12 @@ import dataclasses
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
+from kubeboot import clocks
 from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.objects import configmaps, personal_access
 from kubeboot.kube.objects.personal_access import Holder
-from kubeboot.pki import build, kubeconfig, tokens
+from kubeboot.pki import kubeconfig, tokens
 from kubeboot.protobuf import field, repeated_field, with_field
 
 NODES = "minions/"
@@ -107,7 +108,7 @@ def _holders(key: str, value: bytes) -> Iterator[Holder]:
     """Yield the unexpired holders among a binding's subjects. Of an encrypted one, only the name is known."""
     binding = unwrap(value)
     chain = personal_access.parse_certificates(_annotations(binding).get(personal_access.CERTIFICATE, ""))
-    if not chain or chain[0].not_valid_after_utc > build.utc_now():
+    if not chain or chain[0].not_valid_after_utc > clocks.utc_now():
         subjects = (field(subject, 3).decode() for subject in repeated_field(binding, 2))
         yield from filter(None, map(personal_access.parse_user, subjects if binding else key.split("/")[-1:]))
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import clocks, render
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, kubeconfig, pem, profiles
 from tests.cli.test_dry_run import UP, prepared
@@ -45,7 +45,7 @@ def test_the_kubeconfig_has_a_unique_user_without_groups(centre: DataCentre) -> 
     [listed], store = run(centre, "access list")["access"], centre.cluster_of("cp-1")
     [certificate] = pem.certificates(kubeconfig.decode(printed.out).certificate)
     assert certificate.subject.rfc4514_string() == f"CN={listed['user']}"
-    assert 7100 < (certificate.not_valid_after_utc - build.utc_now()).total_seconds() <= 7200
+    assert 7100 < (certificate.not_valid_after_utc - clocks.utc_now()).total_seconds() <= 7200
     assert render.load(printed.out)["contexts"][0]["context"]["namespace"] == "default"
     assert printed.err.startswith(f"{listed['id']} has the role view in the namespace default until ")
     assert store.get("rolebindings", f"default/{listed['user']}")["roleRef"]["kind"] == "ClusterRole"
@@ -190,7 +190,7 @@ def test_a_snapshot_restore_revokes_the_same_access(centre: DataCentre) -> None:
 
 
 def test_a_restore_of_a_backup_names_those_whose_access_has_not_expired(centre: DataCentre) -> None:
-    yesterday = build.utc_now() - datetime.timedelta(days=1)
+    yesterday = clocks.utc_now() - datetime.timedelta(days=1)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(build, "_expiry", lambda at, days: yesterday)
         patch.setattr(build, "CLOCK_TOLERANCE", datetime.timedelta(days=2))

@@ -6,8 +6,8 @@ import datetime
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.paths import PKI_DIR
-from kubeboot.pki import build
 from tests.actions.protections.scene import WAYS, Scene
 from tests.fakes.datacentre.centre import PASSPHRASE
 from tests.variants import long
@@ -92,8 +92,8 @@ def test_only_what_was_withdrawn_is_listed(monkeypatch: pytest.MonkeyPatch) -> N
         scene.local(line)
     scene.save("snapshot")
     scene.local("token delete leaked")
-    later = build.utc_now() + datetime.timedelta(hours=2)
-    monkeypatch.setattr(build, "utc_now", lambda: later)
+    later = clocks.utc_now() + datetime.timedelta(hours=2)
+    monkeypatch.setattr(clocks, "utc_now", lambda: later)
     assert "protections" not in scene.restore().text and not scene.warnings
 
 

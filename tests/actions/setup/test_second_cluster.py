@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
-from kubeboot.pki import build
+from kubeboot import clocks, render
 from tests.fakes.datacentre.centre import DataCentre, Result
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -60,8 +59,8 @@ def test_any_running_member_prevents_a_second_cluster(off: str) -> None:
 
 
 def test_old_user_data_needs_the_override(monkeypatch: pytest.MonkeyPatch) -> None:
-    centre, later = reinstalled(*OTHERS), build.utc_now() + datetime.timedelta(hours=25)
-    monkeypatch.setattr(build, "utc_now", lambda: later)
+    centre, later = reinstalled(*OTHERS), clocks.utc_now() + datetime.timedelta(hours=25)
+    monkeypatch.setattr(clocks, "utc_now", lambda: later)
     refused = boot(centre, "cp-1", FIRST, " --ignore-preflight-errors all")
     assert_refused(refused)
     assert OVERRIDE.strip() in " ".join(refused.err.split())
@@ -69,8 +68,8 @@ def test_old_user_data_needs_the_override(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_the_override_does_not_apply_to_a_running_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
-    centre, later = reinstalled(), build.utc_now() + datetime.timedelta(hours=25)
-    monkeypatch.setattr(build, "utc_now", lambda: later)
+    centre, later = reinstalled(), clocks.utc_now() + datetime.timedelta(hours=25)
+    monkeypatch.setattr(clocks, "utc_now", lambda: later)
     refused = boot(centre, "cp-1", FIRST, OVERRIDE)
     assert_refused(refused)
     assert "UserDataAge" not in refused.err

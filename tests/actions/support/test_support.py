@@ -21,7 +21,7 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kubeboot import errors, log, render
+from kubeboot import errors, installation, log, render
 from kubeboot.actions.support import archive, redact, secret_values, sources
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import StepFinished
@@ -145,7 +145,7 @@ def test_the_bundle_contains_the_diagnostic_files() -> None:
 
 
 def test_the_bundle_contains_the_journal_of_every_unit_that_kubeboot_installs() -> None:
-    units = {path.stem for path in render.template_directory("systemd").glob("*.j2")}
+    units = {path.stem for path in (installation.TEMPLATES / "systemd").glob("*.j2")}
     assert set(sources.UNITS) == units
     host = machine()
     for unit in units:

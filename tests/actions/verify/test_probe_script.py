@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import installation
 
 pytestmark = pytest.mark.needs("linux", "perl")
-PROGRAM = ("perl", str(render.template_directory("verify") / "probe.pl"))
+PROGRAM = ("perl", str((installation.TEMPLATES / "verify") / "probe.pl"))
 ISOLATED = ("unshare", "--net", "--pid", "--fork", "--kill-child", "sh", "-ec")
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.components.credentials import certificates
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Blocked, Ok, Step
@@ -123,7 +124,7 @@ def test_the_issuers_of_an_intermediate_ca_get_a_different_pem_label(host: FakeH
     own = tls.intermediate("Example Kubernetes", root)
     host.write(f"{PKI}/ca.crt", own.certificate + root.certificate)
     host.write(f"{PKI}/ca.key", own.key, 0o600)
-    assert converges(steps(at=build.utc_now())["pki/ca"], host).change == "change"
+    assert converges(steps(at=clocks.utc_now())["pki/ca"], host).change == "change"
     labelled = host.read(f"{PKI}/ca.crt") or b""
     assert labelled.count(b"BEGIN CERTIFICATE") == labelled.count(b"BEGIN X509 CERTIFICATE") == 1
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.components.credentials import certificate_timer
 from kubeboot.pki import build, inspect, kubeconfig, pem, profiles
 
@@ -26,7 +27,7 @@ class Machine:
     """A PKI directory with CAs and with the certificates that a test creates."""
 
     def __init__(self, place: Path, algorithm: str = "ECDSA-P256") -> None:
-        self.place, self.algorithm, self.now = place, algorithm, build.utc_now()
+        self.place, self.algorithm, self.now = place, algorithm, clocks.utc_now()
         self.settings: dict[str, str] = {}
         self.signers = {row.name: self.authority(row) for row in profiles.AUTHORITIES}
 
@@ -77,7 +78,7 @@ class Machine:
         certificate, key = (self.pki / f"{row.file}.{kind}" for kind in ("crt", "key"))
         return inspect.problems(
             certificate.read_bytes(), key.read_bytes(), row.profile(SITE),
-            self.signers[row.signer].certificate, at=build.utc_now(), renew_days=renew_days,
+            self.signers[row.signer].certificate, at=clocks.utc_now(), renew_days=renew_days,
         )  # fmt: skip
 
     def names(self) -> set[str]:
@@ -128,7 +129,7 @@ def test_renewing_a_kubeconfig_changes_only_its_certificate(machine: Machine, na
     new = kubeconfig.decode(conf.read_bytes())
     assert inspect.problems(
         new.certificate, new.key, ADMIN.profile, machine.signers["ca"].certificate,
-        at=build.utc_now(), renew_days=364,
+        at=clocks.utc_now(), renew_days=364,
     ) == ()  # fmt: skip
     encode = base64.b64encode
     assert conf.read_bytes() == text.replace(encode(pair.certificate), encode(new.certificate))
@@ -168,7 +169,7 @@ def test_a_kubelet_whose_certificate_is_lost_gets_another_one(
     assert (done.returncode, done.stderr) == (0, "")
     data = (store / "client.pem").read_bytes()
     profile, signer = profiles.kubelet_profile("n" * 63), machine.signers["ca"].certificate
-    assert inspect.problems(data, data, profile, signer, at=build.utc_now(), renew_days=364) == ()
+    assert inspect.problems(data, data, profile, signer, at=clocks.utc_now(), renew_days=364) == ()
     assert (store / "client.pem").stat().st_mode & 0o777 == 0o600 or content is not None
     (machine.pki / "ca.key").unlink()
     (store / "client.pem").write_bytes(b"")
@@ -280,7 +281,7 @@ def test_a_certificate_from_the_future_is_replaced_and_keeps_its_expiry_date(mac
     assert machine.problems("apiserver") == ()
     assert dates(machine, "apiserver")[1] == end
     data = (machine.place / "kubelet.pem").read_bytes()
-    assert pem.certificates(data)[0].not_valid_before_utc < build.utc_now()
+    assert pem.certificates(data)[0].not_valid_before_utc < clocks.utc_now()
     assert machine.run().stdout == "", "once is enough"
 
 

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import clocks, errors, render
 from kubeboot.actions.doctor.etcd_machine import is_etcd_machine
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.options import EtcdMachineResult
@@ -22,7 +22,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import Argument, ClusterSpec, Etcd
 from kubeboot.engine import plan as engine_plan
 from kubeboot.engine.plan import Plan
-from kubeboot.pki import build, inspect, pem, profiles
+from kubeboot.pki import inspect, pem, profiles
 from kubeboot.plans import etcd_plans
 from tests.cli.actions import replaced
 from tests.cli.support import run
@@ -122,7 +122,7 @@ def test_control_planes_get_a_client_certificate_and_not_the_ca_key(etcd: FakeEt
     found = etcd_member.export(a_machine(), for_members=False)
     assert isinstance(found, EtcdAccess)
     assert found.endpoints == ("https://192.0.2.11:2379", "https://192.0.2.12:2379")
-    assert inspect.client_problems(found.certificate, found.key, at=build.utc_now()) == ()
+    assert inspect.client_problems(found.certificate, found.key, at=clocks.utc_now()) == ()
     assert inspect.is_issued_by(found.certificate, CA.certificate)
     [made] = pem.certificates(found.certificate)
     assert "kube-apiserver-etcd-client" in made.subject.rfc4514_string()

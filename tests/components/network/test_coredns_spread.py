@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.components.network import coredns
 from kubeboot.engine import scheduler
 from kubeboot.engine.journal import Journal
@@ -138,7 +139,7 @@ def test_the_approver_script_moves_one_pod_after_a_join(
     for name, text in (("policy", ""), ("pods", pods), ("readiness", f"cp-1 True\nw-1 {worker}\n")):
         (tmp_path / name).write_text(text)
     issued = build.certificate(
-        profiles.kubelet_profile("w-1"), KEY.public_key(), tls.authority(), days=1, at=build.utc_now()
+        profiles.kubelet_profile("w-1"), KEY.public_key(), tls.authority(), days=1, at=clocks.utc_now()
     )
     cluster.review(Request(), f"/joined 1 2026-03-01T10:00:00Z {base64.b64encode(issued).decode()}")
     assert [" delete pod b " in call for call in cluster.calls] == ([True] if moves else [])

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import kubeboot
-from kubeboot import render
+from kubeboot import installation
 from kubeboot.actions.verify import objects as verify_objects
 from kubeboot.actions.verify.survey import Perl
 from kubeboot.components.cluster import addons as own_pods
@@ -152,7 +152,7 @@ def with_all_options() -> list[Any]:
 def test_the_cases_cover_every_option_and_every_source_of_pods() -> None:
     described = {name: set(addon.description.options) for name, addon in addons.shipped().items()}
     assert {name: set(options) for name, options in OTHER_OPTIONS.items()} == described
-    templates, package = render.template_directory("addons").parent, Path(kubeboot.__file__).parent
+    templates, package = installation.TEMPLATES, Path(kubeboot.__file__).parent
     sources = {
         str(path.relative_to(top))
         for top, pattern in ((templates, "*.j2"), (package, "*.py"))

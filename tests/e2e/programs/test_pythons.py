@@ -79,7 +79,7 @@ def test_every_module_is_imported_without_a_warning(user: User, version: str) ->
 CERTIFICATES = """
 import json
 from kubeboot.pki import build, pem, profiles
-now, pairs = build.utc_now(), []
+now, pairs = clocks.utc_now(), []
 for algorithm in ("ECDSA-P256", "RSA-2048"):
     key, leaf_key = build.new_key(algorithm), build.new_key(algorithm)
     ca = build.KeyPair(build.authority("kubernetes", key, days=10, at=now), pem.encode_key(key))

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from lablib import cache, lock
 
+from kubeboot import clocks
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.pki import build, pem, profiles
@@ -56,12 +57,12 @@ def binary(name: str) -> Path:
 
 def authority(name: str) -> build.KeyPair:
     key = build.new_key()
-    return build.KeyPair(build.authority(name, key, days=1, at=build.utc_now()), pem.encode_key(key))
+    return build.KeyPair(build.authority(name, key, days=1, at=clocks.utc_now()), pem.encode_key(key))
 
 
 def issue(signer: build.KeyPair, profile: profiles.Profile) -> build.KeyPair:
     key = build.new_key()
-    made = build.certificate(profile, key.public_key(), signer, days=1, at=build.utc_now())
+    made = build.certificate(profile, key.public_key(), signer, days=1, at=clocks.utc_now())
     return build.KeyPair(made, pem.encode_key(key))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import json
 
+from kubeboot import clocks
 from kubeboot.actions import renew_certificates
 from kubeboot.components.credentials import renewal
 from kubeboot.components.kubelet import certificate as kubelet_certificate
@@ -45,7 +46,7 @@ def expiries(cp: Machine) -> list[float]:
 
 def age_control_plane(cp: Machine, days: int) -> None:
     """Reissue the certificates that the timer renews, as if they had been signed so many days ago."""
-    signers, now = renew_certificates.read_signers(cp.host, None), build.utc_now()
+    signers, now = renew_certificates.read_signers(cp.host, None), clocks.utc_now()
     for certificate in _timer_certificates(cp):
         renewal.RenewCertificate(
             id="old", title="", on=cp.name, certificate=certificate, days=365,
@@ -57,7 +58,7 @@ def age_kubelet(cp: Machine, machine: Machine, link: str, days: int) -> None:
     """Reissue one of a kubelet's certificates, as if it had been signed so many days ago."""
     stored, signer = machine.host.read(link) or b"", renew_certificates.read_signers(cp.host, None)["ca"]
     key = stored[stored.index(b"-----BEGIN", stored.index(b"-----END")) :]
-    signed = build.utc_now() - datetime.timedelta(days)
+    signed = clocks.utc_now() - datetime.timedelta(days)
     machine.put(link, build.renewed(stored, signer, days=365, at=signed) + key)
 
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from cryptography import x509
 
+from kubeboot import clocks
 from kubeboot.pki import build, inspect, pem, profiles, tokens
 from tests.fakes.datacentre import addon_programs, cilium, containers, pod_probe, pods, scheduler
 from tests.fakes.datacentre.api_server import ApiServer
@@ -182,7 +183,7 @@ class ControllerManager(Program):
                     profile = profiles.Profile(name)
                     days = min(days, found["spec"]["expirationSeconds"] / 86400)
                 made = build.certificate(
-                    profile, asked.public_key(), self.signer, days=days, at=build.utc_now()
+                    profile, asked.public_key(), self.signer, days=days, at=clocks.utc_now()
                 )
                 status = {
                     "conditions": [{"type": "Approved", "status": "True"}],

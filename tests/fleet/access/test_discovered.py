@@ -11,6 +11,7 @@ from pathlib import Path
 import paramiko
 import pytest
 
+from kubeboot import clocks
 from kubeboot.actions.machine.affiliation import KnownCluster
 from kubeboot.fleet.access import connect, ssh_and_cp
 from kubeboot.fleet.access.discovered import Discovered, Trust, Unproven
@@ -20,7 +21,7 @@ from kubeboot.inventory.model import Access, Machine
 from kubeboot.pki import build
 from tests.fakes import keys, swarm
 
-OWN, OTHER = (build.authority("ca", build.new_key(), days=1, at=build.utc_now()) for _ in range(2))
+OWN, OTHER = (build.authority("ca", build.new_key(), days=1, at=clocks.utc_now()) for _ in range(2))
 
 
 class Stranger(swarm.Session):

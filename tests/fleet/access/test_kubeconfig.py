@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import clocks, errors
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.components.cluster import identity
 from kubeboot.fleet.access import kubeconfig
@@ -19,7 +19,7 @@ from kubeboot.pki import build
 from kubeboot.pki.kubeconfig import Kubeconfig, decode, encode
 from tests.fakes.host import FakeHost
 
-OLD, NEW = (build.authority("kubernetes", build.new_key(), days=1, at=build.utc_now()) for _ in range(2))
+OLD, NEW = (build.authority("kubernetes", build.new_key(), days=1, at=clocks.utc_now()) for _ in range(2))
 ORIGINAL, COPY = (str(uuid.UUID(int=number)) for number in (1, 2))
 FIRST, SECOND = "https://192.0.2.11:8443", "https://192.0.2.12:8443"
 

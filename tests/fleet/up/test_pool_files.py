@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.actions.support import archive
 from kubeboot.fleet.runs import hooks
 from kubeboot.inventory import ansible
 from kubeboot.kube.clients.api import NoApi
-from kubeboot.pki import build
 from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.datacentre.clusters import PATCH, SINGLE, SMALL, Cluster, Report, at, created, kill
 
@@ -69,7 +69,7 @@ def test_a_secret_reaches_only_its_file(tmp_path: Path) -> None:
     assert (cluster["w-1"].content(PATH), cluster["w-1"].files[PATH].mode) == (SECRET.encode(), 0o600)
     inline = cluster.run("plan", pool({"path": PATH, "content": "public\n"}))
     assert "+public" in inline.out
-    parts, _ = archive.collect_parts(cluster["w-1"], NoApi(), build.utc_now())
+    parts, _ = archive.collect_parts(cluster["w-1"], NoApi(), clocks.utc_now())
     stored = json.dumps([cluster.store.list("configmaps"), cluster.store.list("secrets")])
     texts = (plan.out, up.out, inline.out, (tmp_path / "plan").read_text(), stored, *parts.values())
     for leak in ("abcdefSECRET", hashlib.sha256(SECRET.encode()).hexdigest()):

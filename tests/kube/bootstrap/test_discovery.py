@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from kubeboot import errors, timeouts, waiting
+from kubeboot import clocks, errors, timeouts, waiting
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.bootstrap.discovery import Discovery, discover
 from kubeboot.kube.clients import http
@@ -110,7 +110,7 @@ def test_no_token_is_sent_over_a_connection_that_is_not_verified() -> None:
 
 
 def test_certificate_dates_that_do_not_match_the_local_clock_are_reported_as_such() -> None:
-    at = build.utc_now() + datetime.timedelta(hours=1)
+    at = clocks.utc_now() + datetime.timedelta(hours=1)
     with serving(Cluster([TOKEN], [TOKEN]), at=at) as server:
         error = refused(server.address, "KB_CERTIFICATE_DATES")
     assert error.exit_code == 5 and "this machine's clock" in error.message
@@ -292,7 +292,7 @@ def test_a_server_certificate_from_the_cluster_ca_with_another_name_is_rejected(
 
 @pytest.mark.parametrize("hours", [0, 25])
 def test_an_old_cluster_without_any_token_is_not_mistaken_for_a_new_one(hours: int) -> None:
-    created = build.utc_now() - datetime.timedelta(hours=hours)
+    created = clocks.utc_now() - datetime.timedelta(hours=hours)
 
     class Dated(Cluster):
         def info(self) -> dict[str, object]:

@@ -13,12 +13,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import errors, waiting
+from kubeboot import clocks, errors, waiting
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.clients import answers, client, http
 from kubeboot.kube.clients.api import ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint
-from kubeboot.pki import build, kubeconfig
+from kubeboot.pki import kubeconfig
 from tests.fakes import tls
 from tests.fakes.tls import Reply, reply
 from tests.kube.support import MAP, TOKEN, always, endpoint, in_turn, scaled_session, talking
@@ -100,7 +100,7 @@ def test_a_certificate_from_another_ca_is_rejected() -> None:
 
 @pytest.mark.parametrize(("hours", "told"), [(-48, "expired"), (1, "not yet valid")])
 def test_an_expired_or_not_yet_valid_certificate_gets_a_hint_about_the_clock(hours: int, told: str) -> None:
-    at = build.utc_now() + datetime.timedelta(hours=hours)
+    at = clocks.utc_now() + datetime.timedelta(hours=hours)
     with tls.serving(always(reply({})), at=at) as server:
         api = client.connect(endpoint(server))
         with pytest.raises(ApiUnavailable, match=told) as caught:

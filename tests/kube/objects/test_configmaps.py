@@ -16,14 +16,14 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kubeboot import render
+from kubeboot import clocks, render
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.config import derived
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import bootstrap_tokens, rbac
 from kubeboot.kube.clients import kinds
 from kubeboot.kube.objects import configmaps
-from kubeboot.pki import build, tokens
+from kubeboot.pki import tokens
 
 GOLDEN = pathlib.Path(__file__).parents[2] / "golden" / "kubeadm-1.37.1-objects.json"
 WHERE = "10.0.0.11:8443"
@@ -194,7 +194,7 @@ def test_a_secret_with_an_invalid_expiration_is_not_a_token(stamp: str) -> None:
 
 
 def test_a_token_is_valid_for_joining_only_with_both_usages_a_group_and_before_expiry() -> None:
-    now = build.utc_now()
+    now = clocks.utc_now()
     assert bootstrap_tokens.StoredToken(tokens.generate()).is_valid(now)
     assert not bootstrap_tokens.StoredToken(tokens.generate(), usages=("signing",)).is_valid(now)
     assert not bootstrap_tokens.StoredToken(tokens.generate(), groups=()).is_valid(now)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot import clocks
 from kubeboot.components.kubelet.certificate import CURRENT_LINK
 from kubeboot.config.spec import ClusterSpec, Networking, NodeOptions
 from kubeboot.host.model import Facts, Nic, parse_facts
@@ -31,7 +32,7 @@ SECOND = Facts(
 def test_the_kubelet_certificate_identifies_the_node_and_its_key_stays_on_the_machine(tmp_path: Path) -> None:
     key, path = build.new_key("ECDSA-P256"), tmp_path / "current.pem"
     signed = build.certificate(
-        profiles.kubelet_profile("w-3"), key.public_key(), tls.authority(), days=1, at=build.utc_now()
+        profiles.kubelet_profile("w-3"), key.public_key(), tls.authority(), days=1, at=clocks.utc_now()
     )
     path.write_bytes(pem.encode_key(key) + signed + pem.encode_key(key))
     script = (

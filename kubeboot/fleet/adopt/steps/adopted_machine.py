@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import clocks, errors, render
 from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.certificate import SERVER_LINK
@@ -141,7 +141,7 @@ class EnsureServingCertificate(Step):
     def apply(self, target: Target, values: Values) -> None:
         key = build.new_key("ECDSA-P256")
         signed = build.certificate(
-            self.profile, key.public_key(), self.authority, days=self.days, at=build.utc_now()
+            self.profile, key.public_key(), self.authority, days=self.days, at=clocks.utc_now()
         )
         target.host.write(_FIRST_CERTIFICATE, signed + pem.encode_key(key), certificates.KEY_MODE)
         target.host.symlink(SERVER_LINK, _FIRST_CERTIFICATE)

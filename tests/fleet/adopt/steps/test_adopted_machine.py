@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import clocks, render
 from kubeboot.components.kubelet.certificate import SERVER_LINK
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.fleet.adopt.steps import adopted_machine
-from kubeboot.pki import build, inspect
+from kubeboot.pki import inspect
 from kubeboot.pki.profiles import SERVER, Profile
 from tests.fakes import tls
 from tests.fakes.api import FakeApi
@@ -72,5 +72,5 @@ def test_a_workers_kubelet_has_a_serving_certificate_before_it_starts() -> None:
     step.apply(Target(host, FakeApi()), Values())
     data = host.read(SERVER_LINK) or b""
     wanted = Profile("system:node:w-1", ("system:nodes",), SERVER, ("w-1", "192.0.2.21"))
-    assert inspect.problems(data, data, wanted, tls.authority().certificate, at=build.utc_now()) == ()
+    assert inspect.problems(data, data, wanted, tls.authority().certificate, at=clocks.utc_now()) == ()
     assert step.check(Target(host, FakeApi()).view, Values()) == Ok()
