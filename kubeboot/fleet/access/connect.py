@@ -201,7 +201,7 @@ def _read_facts(machine: Machine, host: HostTarget) -> ConnectedMachine:
     connected = ConnectedMachine(machine, host, facts, ahead)
     discovered.require_proof(connected)
     if (scope := read_only.Scope.current) and scope.is_thorough and facts.joined:
-        read_only.ahead(lambda: _request_runtime(connected.view()))
+        read_only.ahead(lambda: _request_runtime(connected.spare_view()))
     return connected
 
 

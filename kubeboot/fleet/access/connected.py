@@ -42,6 +42,12 @@ class ConnectedMachine:
             return BatchView(self.host.connection)
         return LocalView(self.host.name) if isinstance(self.host, LocalHost) else self.host
 
+    def spare_view(self) -> HostView:
+        """Return a view for background reads, which must not occupy the shell that the others use."""
+        if isinstance(self.host, SshHost):
+            self.host.connection.add_shell()
+        return self.view()
+
     def keep_connected(self) -> AbstractContextManager[None]:
         """Keep the machine's connection open, even if other machines are waiting for one."""
         return (

@@ -56,6 +56,10 @@ class Connection:
         """Log in to the jump hosts only."""
         self._transport.connect_jump_hosts()
 
+    def add_shell(self) -> None:
+        """Prepare for one more concurrent command. Opening its shell takes two round trips."""
+        self._channels.add_shell()
+
     @contextlib.contextmanager
     def keep_connected(self) -> Iterator[None]:
         """Keep the connection open within the block. In a pool, its tunnels end with the block."""

@@ -81,6 +81,11 @@ class ChannelPool:
                 raise
             self._sessions.return_shell(shell)
 
+    def add_shell(self) -> None:
+        """Open one more idle root shell, if sshd allows it."""
+        with self._slots.acquire(), self.kept_open(), contextlib.suppress(NoSessionLeft):
+            self._sessions.return_shell(self._new_shell())
+
     def _new_shell(self) -> RootShell:
         session = self._sessions.open()
         try:

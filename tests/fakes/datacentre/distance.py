@@ -22,6 +22,7 @@ from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.command import Result
+from kubeboot.host.shell import read
 from kubeboot.host.ssh import directories, many, sessions
 from kubeboot.host.ssh.batch import BatchView
 from kubeboot.host.ssh.host import SshView
@@ -37,7 +38,6 @@ LOGIN = 5
 SHELL = 2
 """A channel, and the start of sudo."""
 _READS = {name for name, member in vars(HostView).items() if inspect.isfunction(member)} - {"dial"}
-_EMPTY = Result(0, b"", b"")
 
 
 @dataclasses.dataclass
@@ -76,6 +76,10 @@ class _Lanes:
     def __init__(self, limit: int, open_one: Callable[[], None]) -> None:
         self._free, self._open, self._idle = threading.Semaphore(limit), open_one, 0
 
+    def add(self) -> None:
+        self._open()
+        self._idle += 1
+
     @contextlib.contextmanager
     def use(self) -> Iterator[None]:
         with self._free:
@@ -93,6 +97,10 @@ class _Connection:
         self._log_in = functools.cache(lambda: trips.take(LOGIN, f"{self.name}: login"))
         self._shells = _Lanes(sessions.CHANNELS, lambda: trips.take(SHELL, f"{self.name}: shell"))
 
+    def spare_view(self) -> _Distant:
+        self._shells.add()
+        return _Distant(BatchView(self))
+
     def run(self, argv: tuple[str, ...], *_: object) -> Result:
         return self.run_each([argv])[0]
 
@@ -102,7 +110,16 @@ class _Connection:
         words = (word for argv in commands for word in argv[3 * (argv[0] == "sh") :] if "\n" not in word)
         with self._shells.use():
             self.trips.take(1, f"{self.name}: {' '.join(words)[:150]}")
-        return [self.machine if argv[3:4] == ("entries",) else _EMPTY for argv in commands]
+        return [self.machine if argv[3:4] == ("entries",) else _empty_answer(argv) for argv in commands]
+
+
+def _empty_answer(argv: tuple[str, ...]) -> Result:
+    """systemctl prints a block even for an unknown unit. Without it, each unit would be read again."""
+    if read.UNIT_MANY not in argv:
+        return Result(0, b"", b"")
+    separator, _, *units = argv[4:]
+    blocks = "\n".join("LoadState=not-found\n" for _ in units)
+    return Result(0, "\n".join((*units, separator, blocks)).encode(), b"")
 
 
 class _Distant:
@@ -118,12 +135,12 @@ class _Distant:
         if name not in _READS:
             return member
 
-        def read(*arguments: object, **options: object) -> object:
+        def delayed(*arguments: object, **options: object) -> object:
             with contextlib.suppress(CommandFailed):
                 getattr(self._view, name)(*arguments, **options)
             return member(*arguments, **options)
 
-        return read
+        return delayed
 
     def dial(self, address: str, port: int, timeout: float = 5.0) -> Any:
         if not _is_in_session.value:
@@ -172,6 +189,7 @@ def measure(centre: DataCentre, line: str) -> Trips:
             with boundary.replacing(
                 (login, "open_host", lambda *given: _Distant(SshView(_Connection(find(*given), trips)))),
                 (ConnectedMachine, "view", lambda each: _Distant(BatchView(each.host.connection))),
+                (ConnectedMachine, "spare_view", lambda each: each.host.connection.spare_view()),
                 (many, "run_each", _Connection.run_each),
                 (directories, "parse", _copy),
                 (http.Session, "request", _delayed(http.Session.request, trips)),
