@@ -11,7 +11,6 @@ import errno
 import os
 import sys
 import threading
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import cache_from_source, spec_from_file_location
@@ -52,12 +51,10 @@ def files_below(directory: Path) -> list[Path]:
 def hold_if_long() -> None:
     """Call `hold` in the background once this run has lasted, or has changed something."""
 
-    def wait_and_hold() -> None:
-        if _has_changed.wait(_AFTER_START):
-            time.sleep(_AFTER_CHANGE)
-        hold()
+    def schedule() -> None:
+        threading.Timer(_AFTER_CHANGE if _has_changed.wait(_AFTER_START) else 0, hold).start()
 
-    threading.Thread(target=wait_and_hold, name="hold", daemon=True).start()
+    threading.Thread(target=schedule, name="hold", daemon=True).start()
 
 
 def note_change() -> None:
