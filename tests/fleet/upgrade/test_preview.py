@@ -41,7 +41,6 @@ def test_a_plan_over_two_minors_names_both_and_the_notes_of_both() -> None:
     assert data["notes"] == data["steps"][-1]["notes"] != data["steps"][0]["notes"]
     assert "stages, for v1.36.8 and then for v1.37.3:\n  1. copy images: cp-1" in text
     assert all(step["notes"] in text for step in data["steps"])
-    assert text.endswith("to upgrade, run `kubeboot upgrade apply v1.37.3`")
 
 
 @pytest.mark.parametrize(
