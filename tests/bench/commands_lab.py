@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import json
 import os
 import shlex
@@ -21,7 +22,7 @@ from kubeboot.components.cluster import identity
 from tests.bench import failover_cluster, link, machines
 from tests.bench.commands_cases import Case, Sample
 from tests.bench.machines import LAB, Failed, Machine
-from tests.e2e.support import earlier
+from tests.e2e.support import earlier, image_archive, own_addon
 
 _TIMED = "TIMEFORMAT='%R %U %S'; time {{ {} ; }} >/dev/null"
 _SCRIPT = "#!{}\nfrom kubeboot.cli.main import run\nrun()\n"
@@ -37,6 +38,7 @@ _POOLS = {
 _PRINT_START = (
     "import os, sys, time; print(time.monotonic(), flush=True); os.execvp(sys.argv[1], sys.argv[1:])"
 )
+_UP = f"kubeboot up --config cluster.yaml {shlex.join(failover_cluster.SHARED_DISK)}"
 _ROUND_TRIPS = (0.05, 0.25)
 
 
@@ -59,21 +61,21 @@ class Workstation:
         (environment / "bin/kubeboot").chmod(0o755)
         (environment / "bin/kubectl").symlink_to(machines.executable("kubectl"))
 
-    def create_cluster(self, addons: Sequence[str]) -> None:
+    def create_cluster(self, addons: int) -> None:
         """Create the cluster, and the files that the cases read."""
-        self._write_files(addons)
-        self.run(f"kubeboot up --config cluster.yaml {shlex.join(failover_cluster.SHARED_DISK)}")
+        self._write_files()
+        self.run(_UP)
         cluster_id = self.lab["cp-1"].run("cat", identity.PATH).strip()
-        for name in ("cluster.yaml", "pools.yaml"):  # as in the file that `up` saves
-            with (self.home / name).open("a") as file:
-                file.write(f"clusterID: {cluster_id}\n")
+        self._add_settings({"clusterID": cluster_id})  # as in the file that `up` saves
+        if addons:
+            self._enable_addons(addons)
         self.run("kubeboot kubeconfig --config cluster.yaml >admin.conf")
         key = pyrage.x25519.Identity.generate()
         (self.home / "identity.txt").write_text(f"{key}\n")
         self.run(f"kubeboot backup create site.backup --config cluster.yaml --recipient {key.to_public()}")
         self.lab["cp-1"].run("kubeboot", "etcd", "snapshot", "save", "/root/etcd.db")
 
-    def _write_files(self, addons: Sequence[str]) -> None:
+    def _write_files(self) -> None:
         listed = json.loads(subprocess.check_output((LAB, "inventory", "--name", self.lab["cp-1"].lab)))
         login = listed["_meta"]["hostvars"]["cp-1"]
         user, key = login["ansible_user"], login["ansible_ssh_private_key_file"]
@@ -88,7 +90,6 @@ class Workstation:
             "kind": "Cluster",
             "kubernetesVersion": lock.load().kubernetes,
             "artifacts": artifacts,
-            "addons": {name: {} for name in addons},
             "hosts": hosts,
         }
         pooled = [*hosts[:-1], hosts[-1] | {"pools": ["storage"]}]
@@ -105,6 +106,25 @@ class Workstation:
         }.items():
             (self.home / name).write_text(text)
         (self.home / "bundle.tar").symlink_to(artifacts["bundle"])
+
+    def _add_settings(self, settings: Mapping[str, object]) -> None:
+        for name in ("cluster.yaml", "pools.yaml"):
+            with (self.home / name).open("a") as file:
+                yaml.safe_dump(settings, file)
+
+    def _enable_addons(self, count: int) -> None:
+        """Enable copies of the manual's example, because the usual bundle lacks the built-in addons."""
+        example, directory = own_addon.write_files(self.home / "example") / "hello", self.home / "addons"
+        names = [f"hello-{number}" for number in range(count)]
+        for name, file in itertools.product(names, example.iterdir()):
+            (directory / name).mkdir(parents=True, exist_ok=True)
+            (directory / name / file.name).write_text(file.read_text().replace("hello", name))
+        archive = image_archive.write_busybox(own_addon.IMAGE, self.home / "example")
+        for machine in self.lab.values():
+            machine.run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=archive)
+        enabled: dict[str, object] = {name: {} for name in names}
+        self._add_settings({"addonTemplates": {"directory": str(directory)}, "addons": enabled})
+        self.run(_UP)
 
     def run(self, line: str, codes: Sequence[int] = (0,), prefix: Sequence[str] = ()) -> Sample:
         """Time a line of shell, which must exit with one of `codes`."""

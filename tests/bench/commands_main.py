@@ -29,9 +29,7 @@ def main(argv: Sequence[str]) -> int:
     for commit, tree in trees.items():
         say(f"{commit}:")
         with (
-            machines.booted(
-                workers, "commands", given.control_planes, tree, addons=bool(given.addons)
-            ) as lab,
+            machines.booted(workers, "commands", given.control_planes, tree) as lab,
             tempfile.TemporaryDirectory() as home,
         ):
             workstation = Workstation(Path(home), lab, tree)
@@ -61,7 +59,7 @@ def _parse(argv: Sequence[str]) -> argparse.Namespace:
     names = [*CASES, JOIN]
     parser.add_argument("--only", nargs="+", choices=names, default=names, metavar="NAME", help="these rows")
     parser.add_argument("--control-planes", type=int, choices=(1, 3), default=1, help="the rest are workers")
-    parser.add_argument("--addons", nargs="+", default=[], metavar="NAME", help="enable these addons")
+    parser.add_argument("--addons", type=int, default=0, help="enable this many copies of the manual's addon")
     parser.add_argument("--round-trips", action="store_true", help="count those of `plan` over a slow link")
     parser.add_argument("--large", action="store_true", help=f"also simulate {_LARGE} machines")
     return parser.parse_args(argv)

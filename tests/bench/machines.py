@@ -110,20 +110,14 @@ class VirtualMachine(Machine):
 
 @contextmanager
 def booted(
-    workers: int,
-    purpose: str,
-    control_planes: int = 1,
-    tree: Path = TOP,
-    balancers: int = 0,
-    *,
-    addons: bool = False,
+    workers: int, purpose: str, control_planes: int = 1, tree: Path = TOP, balancers: int = 0
 ) -> Iterator[dict[str, Machine]]:
     """Boot the machines with the kubeboot of this source tree, and remove them afterwards."""
     name = f"bench-{purpose}-{os.getpid()}"
     counts = ("--control-planes", str(control_planes), "--workers", str(workers), "--lb", str(balancers))
     try:
         with _wheel_reused(name, TOP):
-            _lab("up", *counts, *("--addons",) * addons, "--name", name)
+            _lab("up", *counts, "--name", name)
         if tree != TOP:
             with _wheel_reused(name, tree):
                 _install(name, tree)
