@@ -16,7 +16,7 @@ import yaml
 from packagelib import release
 from packagelib.release import LOCK, TOP
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts import lock
 from tests.runner import options
 
@@ -91,7 +91,7 @@ def wheel_with(known: dict[str, Any], directory: Path) -> Path:
 
 def test_a_complete_lock_is_released_with_unchanged_pins(tmp_path: Path) -> None:
     release.require_complete(wheel_with(complete_lock(), tmp_path))
-    before, after = (render.load(path.read_bytes()) for path in (TOP / LOCK, tmp_path / "lock.yaml"))
+    before, after = (yaml_text.load(path.read_bytes()) for path in (TOP / LOCK, tmp_path / "lock.yaml"))
     assert before | {"known": None} == after | {"known": None}
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from kubeboot import bugs, clocks, errors, malformed, render, waiting
+from kubeboot import bugs, clocks, errors, malformed, waiting, yaml_text
 from kubeboot.components.workloads import heartbeats, replicas
 from kubeboot.engine import journal
 from kubeboot.fleet.access import connect
@@ -71,8 +71,11 @@ def test_addresses_that_only_go_accepts_are_corrected_or_left_out() -> None:
     [
         *((malformed.load_json, "[" * depth + "]" * depth) for depth in (100, 200_000)),
         (malformed.load_toml, "a = " + "[" * 3000 + "]" * 3000),
-        (render.load_untrusted, "&a [*a]"),
-        (render.load_untrusted, "- &a0 [x]\n" + "".join(f"- &a{n + 1} [*a{n}, *a{n}]\n" for n in range(60))),
+        (yaml_text.load_untrusted, "&a [*a]"),
+        (
+            yaml_text.load_untrusted,
+            "- &a0 [x]\n" + "".join(f"- &a{n + 1} [*a{n}, *a{n}]\n" for n in range(60)),
+        ),
     ],
     ids=["deep JSON", "deeper JSON", "deep TOML", "a cycle", "aliases"],
 )
@@ -82,7 +85,7 @@ def test_a_document_that_cannot_be_walked_is_invalid(load: Callable[[str], objec
 
 
 def test_ordinary_aliases_are_read() -> None:
-    assert render.load_untrusted("a: &a [1]\nb: [*a, *a]") == {"a": [1], "b": [[1], [1]]}
+    assert yaml_text.load_untrusted("a: &a [1]\nb: [*a, *a]") == {"a": [1], "b": [[1], [1]]}
 
 
 def test_blocks_without_an_end_are_skipped_quickly() -> None:

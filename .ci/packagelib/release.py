@@ -10,7 +10,7 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-from kubeboot import __version__, errors, render
+from kubeboot import __version__, errors, yaml_text
 from kubeboot.artifacts import lock, releases, sources, upstream
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.config import addons, versions
@@ -18,7 +18,7 @@ from kubeboot.config.spec import Artifacts
 
 TOP = Path(__file__).parents[2]
 LOCK = "kubeboot/artifacts/lock.yaml"
-_COMPONENTS = frozenset(render.load((TOP / LOCK).read_bytes())["images"])
+_COMPONENTS = frozenset(yaml_text.load((TOP / LOCK).read_bytes())["images"])
 _NOT_SOURCE = (".git", ".venv", ".vagrant", "dist", ".*_cache", "__pycache__", "tests", ".hypothesis")
 
 
@@ -84,13 +84,13 @@ def copy_source(tree: Path) -> Path:
 def write_known(path: Path, known: lock.LockData) -> None:
     """Replace `known`, the last section of a shipped lock, and keep the comments before it."""
     pins = path.read_text(encoding="utf-8").partition("\nknown:")[0]
-    path.write_text(f"{pins}\n{render.dump({'known': lock.to_dict(known)})}", encoding="utf-8")
+    path.write_text(f"{pins}\n{yaml_text.dump({'known': lock.to_dict(known)})}", encoding="utf-8")
 
 
 def require_complete(wheel: Path) -> None:
     """Exit unless the lock in this wheel, from which the pyz is made, has every checksum."""
     with zipfile.ZipFile(wheel) as archive:
-        known = lock.parse(render.load(archive.read(LOCK))["known"])
+        known = lock.parse(yaml_text.load(archive.read(LOCK))["known"])
     missing = {
         f"{name} ({each.arch})" for each in all_pinned() for name in upstream.missing_entries(each, known)
     }

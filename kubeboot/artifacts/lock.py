@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render, user_files, waiting
+from kubeboot import errors, user_files, waiting, yaml_text
 from kubeboot.artifacts.http import invalid_artifact
 from kubeboot.config import yaml_mistakes
 
@@ -168,8 +168,8 @@ class UserLock:
         """Its content, empty when the file does not exist; ConfigInvalid when it is not valid."""
         text = ""
         try:
-            text = user_files.read_text(self.path, render.MAX_BYTES)
-            data = render.load_untrusted(text)
+            text = user_files.read_text(self.path, yaml_text.MAX_BYTES)
+            data = yaml_text.load_untrusted(text)
         except FileNotFoundError:
             return LockData()
         except OSError as error:
@@ -230,7 +230,7 @@ def _directory_lock(directory: Path) -> Iterator[None]:
 
 def write(path: Path, lock_data: LockData) -> None:
     """Write a lock file, which replaces an old one atomically."""
-    text = HEADER + render.dump({"format": FORMAT, **to_dict(lock_data)})
+    text = HEADER + yaml_text.dump({"format": FORMAT, **to_dict(lock_data)})
     user_files.replace(path, text.encode())
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
-from kubeboot import installation, render
+from kubeboot import installation, yaml_text
 from kubeboot.artifacts import lock
 from kubeboot.artifacts.http import invalid_artifact
 from kubeboot.config import versions
@@ -74,7 +74,7 @@ class Release:
 
 @functools.cache
 def _lock_file() -> Mapping[str, Any]:
-    table: Mapping[str, Any] = render.load(installation.read(installation.PACKAGE / "artifacts/lock.yaml"))
+    table: Mapping[str, Any] = yaml_text.load(installation.read(installation.PACKAGE / "artifacts/lock.yaml"))
     return table
 
 

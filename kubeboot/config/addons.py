@@ -13,7 +13,7 @@ from typing import Annotated, Any, Literal
 import pydantic
 from pydantic import Field
 
-from kubeboot import errors, installation, render
+from kubeboot import errors, installation, yaml_text
 from kubeboot.config import url_credentials
 from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.option_limits import Rejects
@@ -325,7 +325,7 @@ def shipped() -> Mapping[str, Addon]:
         path.name: parse(
             path.name,
             AddonTemplate(
-                description=render.load(installation.read(path / DESCRIPTION)),
+                description=yaml_text.load(installation.read(path / DESCRIPTION)),
                 objects=installation.read(path / OBJECTS).decode(),
             ),
             is_own=False,

@@ -13,7 +13,7 @@ from typing import Any
 
 import pydantic
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.config import syntax
 from kubeboot.config.spec import API_VERSION, ClusterSpec
 from kubeboot.pki import inspect
@@ -64,7 +64,7 @@ def encode(content: EtcdAccess | EtcdInvitation) -> bytes:
 
 
 def _dump(kind: str, fields: Mapping[str, Any]) -> bytes:
-    return render.dump({"apiVersion": API_VERSION, "kind": kind, **fields}).encode()
+    return yaml_text.dump({"apiVersion": API_VERSION, "kind": kind, **fields}).encode()
 
 
 def load_access(text: str, source: str) -> EtcdAccess:
@@ -108,7 +108,7 @@ def require_valid(invited: EtcdInvitation, source: str, now: datetime.datetime) 
 
 def _fields(text: str, source: str, kind: str, strings: Iterable[str]) -> Mapping[str, Any]:
     try:
-        fields = render.load_untrusted(text)
+        fields = yaml_text.load_untrusted(text)
     except ValueError:
         fields = None
     if not isinstance(fields, dict) or (fields.get("apiVersion"), fields.get("kind")) != (API_VERSION, kind):

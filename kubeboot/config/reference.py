@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config.rules import kubelet_and_proxy
 from kubeboot.config.schema import json_schema
 from kubeboot.config.spec import API_VERSION, ClusterSpec
@@ -206,7 +206,7 @@ def _default(model: str, field: str, shape: Schema, models: Schema) -> str:
     value = shape.get("default")
     if value in (None, "", [], {}) or isinstance(value, dict):
         return ""
-    return f"`{render.dump({'': value}).partition(': ')[2].strip()}`"
+    return f"`{yaml_text.dump({'': value}).partition(': ')[2].strip()}`"
 
 
 def _managed_fields() -> str:

@@ -13,7 +13,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config import addons, derived, url_credentials
 from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.spec import ClusterSpec
@@ -127,8 +127,8 @@ def find(document: object, path: tuple[str, ...] = ()) -> Iterator[tuple[str, st
 def patch_values(patch: str) -> Iterator[tuple[str, str]]:
     """Yield each string that a patch sets, with the name of its field, variable or flag."""
     try:
-        render.check_size(patch)
-        documents = render.load_all(patch)
+        yaml_text.check_size(patch)
+        documents = yaml_text.load_all(patch)
     except (ValueError, yaml.YAMLError):
         return iter([("", patch)])
     return _named_strings(documents, "")

@@ -10,7 +10,7 @@ import functools
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.config import oidc, versions
 from kubeboot.config.spec import Admission, ClusterSpec, Component
 
@@ -102,7 +102,7 @@ def audit_policy(spec: ClusterSpec) -> Mapping[str, Any]:
 
 @functools.cache
 def _default_audit_policy() -> Mapping[str, Any]:
-    policy: Mapping[str, Any] = render.load(render.template("security/audit-policy.yaml"))
+    policy: Mapping[str, Any] = yaml_text.load(templating.template("security/audit-policy.yaml"))
     return policy
 
 

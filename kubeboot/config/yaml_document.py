@@ -15,11 +15,11 @@ from typing import Any
 
 import yaml
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config import characters, kubernetes_yaml, yaml_mistakes
 from kubeboot.config.problems import FieldPath, Origin, Problem
 
-MAX_BYTES, MAX_NODES = render.MAX_BYTES, render.MAX_NODES
+MAX_BYTES, MAX_NODES = yaml_text.MAX_BYTES, yaml_text.MAX_NODES
 
 _TAG = "tag:yaml.org,2002:"
 _MERGE = f"{_TAG}merge"
@@ -62,7 +62,7 @@ def parse(text: str, source: str) -> tuple[list[Document], list[Problem]]:
         return [], [problem]
     misread: list[Problem] = []
     try:
-        render.check_size(text, with_aliases=False)  # Their mistakes get messages of their own.
+        yaml_text.check_size(text, with_aliases=False)  # Their mistakes get messages of their own.
         loader = yaml.CSafeLoader(text)
         documents = []
         while loader.check_node():
@@ -72,7 +72,7 @@ def parse(text: str, source: str) -> tuple[list[Document], list[Problem]]:
                 documents.append(_Reader(loader, source, misread).read(node))
     except _TooManyValues as error:
         return [], [Problem((), str(error), "use fewer aliases", Origin(source))]
-    except render.TooLarge as error:
+    except yaml_text.TooLarge as error:
         return [], [Problem((), str(error), None, Origin(source, error.line))]
     except yaml.YAMLError as error:
         return [], [yaml_mistakes.describe_error(error, text, source)]

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 import yaml
 
-from kubeboot import render, user_files
+from kubeboot import user_files, yaml_text
 from kubeboot.config import characters
 from kubeboot.config.problems import Origin, Problem
 
@@ -37,9 +37,9 @@ def find_syntax_error(data: str | bytes, source: str) -> Problem | None:
     """Return why the text is not YAML, or None if it is, or is too large to tell."""
     text = _text(data)
     try:
-        render.check_size(text)
+        yaml_text.check_size(text)
         list(yaml.compose_all(text, yaml.CSafeLoader))
-    except render.TooLarge:
+    except yaml_text.TooLarge:
         return None
     except yaml.YAMLError as error:
         return describe_error(error, text, source)
@@ -56,8 +56,8 @@ def find_misread(
     text = _text(data)
     if text.isascii():
         return None
-    with contextlib.suppress(render.TooLarge, yaml.YAMLError):
-        render.check_size(text)
+    with contextlib.suppress(yaml_text.TooLarge, yaml.YAMLError):
+        yaml_text.check_size(text)
         for root in yaml.compose_all(text, yaml.CSafeLoader):
             for node, keys in _scalars(root, (), set()):
                 if keys is None or _LOST_KEY.match(node.value):

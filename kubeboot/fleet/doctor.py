@@ -1,23 +1,21 @@
-"""`kubeboot doctor` and `kubeboot support` for all machines over SSH. The machines need no kubeboot."""
+"""`kubeboot doctor` for all machines over SSH. The machines need no kubeboot."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
-import datetime
 import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from kubeboot import errors, log, read_only, unknown
+from kubeboot import errors, read_only, unknown
 from kubeboot.actions.doctor import examination
 from kubeboot.actions.doctor.causes import NeverCause
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, MachineAccess
 from kubeboot.actions.doctor.examination import Diagnosis
-from kubeboot.actions.machine import affiliation, cluster_access
+from kubeboot.actions.machine import affiliation
 from kubeboot.actions.state import findings as state_findings
-from kubeboot.actions.support import archive
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.fleet.access import admin_api, connect, login
@@ -28,7 +26,7 @@ from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import cluster
-from kubeboot.paths import ADMIN_CONF, KUBELET_CONF
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.preflight.model import Finding
 from kubeboot.unknown import Unknown
 
@@ -59,14 +57,14 @@ def diagnose(
         servers = pool.submit(survey.begin, inventory, connector)
         # During an outage, this waits for the same retry period as the machines' probes.
         stored = pool.submit(_read_cluster, connector, control_planes)
-        done, failed = _read_all(connector, machines, lambda machine: _diagnose(machine, spec, stored.result))
+        done, failed = read_all(connector, machines, lambda machine: _diagnose(machine, spec, stored.result))
         stored.result()
-        completed, lost = _read_all(
+        completed, lost = read_all(
             connector, _choose_for_postponed(machines, done), lambda each: done[each.entry.name].completed()
         )
         done, failed = done | completed, failed | lost
         reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
-        unlisted = _find_unlisted(connector, inventory, done, spec) if reaches_api and not limit else ()
+        unlisted = find_unlisted(connector, inventory, done, spec) if reaches_api and not limit else ()
         verdict = servers.result().report(has_api=reaches_api)
     diagnosis = _combine(machines, done, failed, unlisted)
     findings = (*state_findings.of(verdict), *state_findings.with_safe_hints(diagnosis.findings, verdict))
@@ -159,7 +157,7 @@ def _diagnose(
     return examination.probe(requested, ADMIN_CONF, access)
 
 
-def _find_unlisted(
+def find_unlisted(
     connector: connect.Connector, inventory: Inventory, read: Container[str], spec: ClusterSpec
 ) -> tuple[Member, ...] | Unknown:
     """Return the members that the inventory lacks, as a control plane that has been `read` lists them."""
@@ -173,32 +171,7 @@ def _not_examined(member: Member) -> Finding:
     return Finding("NotExamined", message, hint, "warning", member.name)
 
 
-def collect_parts(
-    inventory: Inventory, opener: login.OpenHost, at: datetime.datetime, limit: Sequence[str]
-) -> tuple[dict[str, str], list[str]]:
-    """Return the parts of a support archive, in a directory for each machine, and the sources that failed."""
-
-    def collect(machine: ConnectedMachine) -> tuple[dict[str, str], list[str]]:
-        api = cluster_access.lazy_api(machine.host, (ADMIN_CONF, KUBELET_CONF), dialler=machine.host.dial)
-        read_only.ahead(machine.host.containers, machine.host.images)  # A hanging runtime stops no batch.
-        return archive.collect_parts(machine.view(), api, at, log.SYSTEM_DIRECTORY)
-
-    with connect.Connector(lambda event: None, opener) as connector:
-        done, failed = _read_all(connector, inventory.select(limit), collect)
-        unlisted = () if limit else _find_unlisted(connector, inventory, done, ClusterSpec())
-    if failed and not done:
-        raise next(iter(failed.values()))
-    parts = {f"{name}/{part}": text for name, (own, _) in done.items() for part, text in own.items()}
-    problems = [f"{name}: {problem}" for name, (_, missed) in done.items() for problem in missed]
-    problems += (f"{name}: {error.message.removeprefix(f'{name}: ')}" for name, error in failed.items())
-    if isinstance(unlisted, Unknown):
-        problems.append(f"the list of members: {unlisted.why}")
-    else:
-        problems += (f"{member.label}: not in the inventory" for member in unlisted)
-    return parts, problems
-
-
-def _read_all(
+def read_all(
     connector: connect.Connector,
     machines: Iterable[Machine],
     read: Callable[[ConnectedMachine], T],

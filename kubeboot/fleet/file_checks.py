@@ -11,7 +11,7 @@ import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Iterator
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.setup import readable_passwords
 from kubeboot.artifacts import releases, sources
 from kubeboot.artifacts.api import Catalog
@@ -219,7 +219,7 @@ def _render(spec: ClusterSpec) -> None:
     if spec.etcd.external is None:
         stacked_etcd.pod(spec, machine, "image")
     patches = user_patches.for_target(spec, user_patches.KUBELET)
-    kubelet_service.patched_config(render.dump(kubelet_config(spec)), patches)
+    kubelet_service.patched_config(yaml_text.dump(kubelet_config(spec)), patches)
     for addon in core_addons.ADDONS:
         if addon.is_used(spec):
             addon.objects(spec, "image")

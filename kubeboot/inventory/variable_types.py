@@ -31,9 +31,9 @@ def structure(value: object) -> object:
     """
     if not isinstance(value, str):
         return value
-    from kubeboot import render  # imported late, so that it does not delay the start of Ansible
+    from kubeboot import yaml_text  # imported late, so that it does not delay the start of Ansible
 
-    parsed = render.load_untrusted(value)
+    parsed = yaml_text.load_untrusted(value)
     if "None" in value:
         with contextlib.suppress(ValueError, SyntaxError, TypeError, RecursionError):
             return ast.literal_eval(value.strip())

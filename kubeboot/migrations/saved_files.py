@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import render, user_files
+from kubeboot import user_files, yaml_text
 from kubeboot.config import yaml_document
 from kubeboot.fleet.up import saved_identity
 from kubeboot.migrations import documents
@@ -41,7 +41,7 @@ def convert(path: Path, cluster_id: str) -> bool:
     """Add a missing `clusterID`, and remove `clusterState`. Return False unless nothing else would change."""
     with contextlib.suppress(OSError, ValueError, TypeError):
         text, encoding = _read(path)
-        saved = render.load_untrusted(text)
+        saved = yaml_text.load_untrusted(text)
         wanted = {**saved, "clusterID": saved.get("clusterID", cluster_id)}
         wanted.pop("clusterState", None)
         edited = _STATE_LINE.sub("", text).replace(_HEADER, saved_identity.HEADER, 1)
@@ -49,7 +49,7 @@ def convert(path: Path, cluster_id: str) -> bool:
             edited = json.dumps(wanted, indent=2) + "\n"
         elif "clusterID" not in saved:
             edited = _KIND_LINE.sub(lambda kind: f"{kind[0]}clusterID: {cluster_id}{kind[1]}", edited, 1)
-        if render.load_untrusted(edited) == wanted:
+        if yaml_text.load_untrusted(edited) == wanted:
             user_files.replace(path, edited.encode(encoding), path.stat().st_mode & 0o777)
             return True
     return False

@@ -7,9 +7,9 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.pki import pem
-from kubeboot.render import to_base64
+from kubeboot.yaml_text import to_base64
 
 _NOTHING = "nothing"
 _UNSUPPORTED = ("auth-provider", "username")
@@ -104,7 +104,7 @@ def encode(config: Kubeconfig) -> bytes:
         "kind": "Config",
         "users": [{"name": config.user, "user": user}] if config.user else [],
     }
-    return render.dump(data).encode()
+    return yaml_text.dump(data).encode()
 
 
 def decode(data: bytes | str | Mapping[str, Any], *, is_users_own: bool = False) -> Kubeconfig:
@@ -113,7 +113,7 @@ def decode(data: bytes | str | Mapping[str, Any], *, is_users_own: bool = False)
     Only the user's own file may have `exec`. Otherwise a machine or a backup could run commands here.
     """
     try:
-        document = data if isinstance(data, Mapping) else render.load_untrusted(data)
+        document = data if isinstance(data, Mapping) else yaml_text.load_untrusted(data)
         context = _current_context(document)
         cluster = _find_entry(document, "cluster", context.get("cluster"))
         user = _find_entry(document, "user", context["user"]) if context.get("user") else {}

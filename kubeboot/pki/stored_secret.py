@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import padding
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from kubeboot import render
+from kubeboot import yaml_text
 
 _BLOCK, _GCM_NONCE = 16, 12
 _ENCODINGS = (b"k8s\0", b'{"', b"\xd9\xd9\xf7")
@@ -24,7 +24,7 @@ _ENCODINGS = (b"k8s\0", b'{"', b"\xd9\xd9\xf7")
 def is_configuration(data: bytes) -> bool:
     """Return whether an API server can load this EncryptionConfiguration."""
     try:
-        sections = [each["providers"] for each in render.load_untrusted(data)["resources"]]
+        sections = [each["providers"] for each in yaml_text.load_untrusted(data)["resources"]]
         providers = [item for section in sections for entry in section for item in entry.items()]
         keys = [key for name, each in providers if name.encode() in _PROVIDERS for key in each["keys"]]
         sizes = {len(base64.b64decode(key["secret"], validate=True)) for key in keys if key["name"]}
@@ -69,7 +69,7 @@ def _keys(configuration: bytes, provider: str) -> tuple[tuple[str, str], ...]:
 def _parse_keys(configuration: bytes, provider: str) -> Iterator[tuple[str, str]]:
     """Yield the name and the secret of each key of a provider. A damaged configuration has none."""
     with contextlib.suppress(ValueError, LookupError, TypeError, AttributeError):
-        for section in render.load_untrusted(configuration)["resources"]:
+        for section in yaml_text.load_untrusted(configuration)["resources"]:
             for entry in section["providers"]:
                 settings = entry.get(provider) or {}
                 for key in settings.get("keys", (settings,) if settings else ()):

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 from types import MappingProxyType
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.backup import key_copy
 from kubeboot.components.cluster import addons, cluster_description, cluster_info, grant_limits
@@ -142,7 +142,7 @@ def _kubelet(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: So
     pod_network = flannel.api_kubeconfig_steps(spec, node)
     written = {"control-plane/kube-apiserver", "kubeconfig/super-admin"}
     requires = step_order.ids(pod_network) | written | stacked_etcd.manifest_refs(spec)
-    kubelet_config = render.dump(config.kubelet_config(spec))
+    kubelet_config = yaml_text.dump(config.kubelet_config(spec))
     return (
         *pod_network,
         *checkpoint_change.kubelet_steps(spec, node, catalog, source, kubelet_config, requires),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import addons
 from kubeboot.components.credentials import kubeconfigs
@@ -53,7 +53,7 @@ def with_requested_spec(
     fields = config.kubelet_config(merged)
     if not signs_kubelets and "serverTLSBootstrap" not in merged.kubelet:
         fields.pop("serverTLSBootstrap", None)
-    return dataclasses.replace(cluster, spec=merged, kubelet_config=render.dump(fields))
+    return dataclasses.replace(cluster, spec=merged, kubelet_config=yaml_text.dump(fields))
 
 
 def plan_first_control_plane(

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable
 from urllib.parse import urlsplit
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.network import docker_forwarding, other_pod_network, providers
 from kubeboot.components.network.cni_config import SUBNET_FILE
@@ -259,7 +259,7 @@ def manifests(context: PreflightContext) -> Iterable[Finding]:
 
 def _is_user_managed_pod(manifest: str) -> bool:
     try:
-        pod = render.load_untrusted(manifest.encode())
+        pod = yaml_text.load_untrusted(manifest.encode())
         return bool(pod["kind"] == "Pod" and pod["metadata"]["name"] not in STATIC_PODS)
     except (ValueError, LookupError, TypeError):
         return False

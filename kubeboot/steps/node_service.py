@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterable, Mapping
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.engine.step import Step, StepRef
 from kubeboot.steps import files, units
 
@@ -166,7 +166,7 @@ class NodeService:
         )
 
     def _render(self, unit: str, values: Mapping[str, object]) -> bytes:
-        return render.template(
+        return templating.template(
             f"systemd/{unit}.j2", script=self.script, service=self.service, **values
         ).encode()
 

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from types import MappingProxyType
 from typing import Any, TypeVar
 
-from kubeboot import render, unknown
+from kubeboot import unknown, yaml_text
 from kubeboot.config import secret_settings, url_credentials
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
@@ -79,11 +79,13 @@ class EnsureObject(Step):
         if self.secret or new.get("kind") == "Secret":
             return None
         before, after = (
-            render.dump(url_credentials.hide(obj)) if obj else ""
+            yaml_text.dump(url_credentials.hide(obj)) if obj else ""
             for obj in _without_secret_settings(old, new)
         )
         if self.unpatched is not None:
-            is_secret = hidden_values.from_patches(render.dump(self.unpatched), render.dump(self.obj), after)
+            is_secret = hidden_values.from_patches(
+                yaml_text.dump(self.unpatched), yaml_text.dump(self.obj), after
+            )
             before, after = hidden_values.hide(before, after, is_secret)
         old_lines, new_lines = (text.splitlines(keepends=True) for text in (before, after))
         return "".join(difflib.unified_diff(old_lines, new_lines, "live" if old else "/dev/null", "wanted"))

@@ -7,7 +7,7 @@ import functools
 import math
 import re
 
-from kubeboot import clocks, errors, render
+from kubeboot import clocks, errors, yaml_text
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.engine.step import Crashing, View
 from kubeboot.engine.values import Values
@@ -167,7 +167,7 @@ class UnitRuns:
 def manifest_inputs(manifest: bytes) -> str | None:
     """Return the digest of its inputs in a static pod's manifest; a wait asks for it ten times a second."""
     try:
-        return str(render.load_untrusted(manifest)["metadata"]["annotations"][INPUTS_ANNOTATION])
+        return str(yaml_text.load_untrusted(manifest)["metadata"]["annotations"][INPUTS_ANNOTATION])
     except (ValueError, LookupError, TypeError):
         return None  # another installer wrote it, or it is damaged
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.actions.cilium.served_apis import ServedApis
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import ApiBusy, ApiError
@@ -124,11 +124,11 @@ def test_a_rendering_without_stored_apis_stays_until_it_lacks_the_gateway_class(
 ) -> None:
     cluster = created(given)
     record = cluster.store.get("configmaps", "kube-system/kubeboot-addon-cilium")
-    template = render.load(record["data"]["template"])
+    template = yaml_text.load(record["data"]["template"])
     assert set(template["description"]["rendering"]) == {"version", "values", "renewal"}, "as 1.4 requires"
     notes, template["objects"] = template["objects"].split("\n", 1)
     assert '"apis"' in notes
-    cluster.put(record | {"data": record["data"] | {"template": render.dump(template)}})
+    cluster.put(record | {"data": record["data"] | {"template": yaml_text.dump(template)}})
     assert (cluster.run("up").require_success().changed, cluster.centre.renderings) == (set(), [])
     define(cluster, "GatewayClass", GROUP)
     cluster.run("up").require_success()

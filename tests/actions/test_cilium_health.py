@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.actions.doctor import addons, network_agent
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.pod_traffic import failure, hops
@@ -74,7 +74,7 @@ def an_agent(name: str, node: str, state: Any = READY) -> dict[str, Any]:
 def cluster(*more: dict[str, Any]) -> FakeApi:
     dns = {"spec": {"nodeName": "cp-1"}, "status": {**READY, "podIPs": [{"ip": DNS_POD}]}}
     stored = {
-        configmaps.KUBEBOOT_KEY: render.dump(
+        configmaps.KUBEBOOT_KEY: yaml_text.dump(
             {
                 "apiVersion": "kubeboot.io/v1alpha1",
                 "kind": "Cluster",
@@ -211,7 +211,7 @@ def with_certificate(record: Any, days_left: int) -> FakeApi:
     expired = authority(at=AT - datetime.timedelta(days=4000)).certificate
     data = {"ca.crt": signer.certificate, "tls.crt": pair.certificate, "tls.key": pair.key}
     data["trusted.pem"] = expired + signer.certificate
-    encoded = {name: render.to_base64(each) for name, each in data.items()}
+    encoded = {name: yaml_text.to_base64(each) for name, each in data.items()}
     return cluster(record, an_object("v1", "Secret", SECRET.name, data=encoded))
 
 
@@ -243,7 +243,7 @@ def test_support_has_the_agents_settings_but_no_secret_value() -> None:
         "addonTemplates": {"inline": inline},
     }
     host = Worker()
-    host.write("/etc/kubeboot/cluster.yaml", render.dump(config).encode())
+    host.write("/etc/kubeboot/cluster.yaml", yaml_text.dump(config).encode())
     host.write(
         "/var/log/pods/kube-system_cilium-bcdfg_1/cilium-agent/0.log",
         f"1.20.5 native {key} {password}".encode(),

@@ -12,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, render, waiting
+from kubeboot import errors, waiting, yaml_text
 from kubeboot.actions.setup import cluster_wait
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiConnectionError
@@ -76,7 +76,7 @@ def test_the_commands_in_the_user_data_form_a_cluster_and_reset_removes_the_unit
     centre.run(f"cloud-init --control-plane-endpoint {AT} --to seed").require_success()
 
     def boot(name: str, role: str) -> Any:
-        document = render.load(Path(centre.directory, f"seed/{role}.yaml").read_text())
+        document = yaml_text.load(Path(centre.directory, f"seed/{role}.yaml").read_text())
         for file in document["write_files"]:
             base = Path(file["path"]).name
             centre.write(base, file["content"])

@@ -8,7 +8,7 @@ import functools
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.doctor import cluster_checks, network
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.status import status
@@ -91,7 +91,7 @@ def test_the_controller_manager_allocates_node_cidrs_only_with_a_pod_subnet() ->
         ("networking: {podNetwork: none, podSubnet: 10.9.0.0/16}", {"cluster-cidr", "allocate-node-cidrs"}),
     ):
         manifest = a_cluster(text).host.files[f"{MANIFEST_DIR}/kube-controller-manager.yaml"].data
-        command = render.load(manifest)["spec"]["containers"][0]["command"]
+        command = yaml_text.load(manifest)["spec"]["containers"][0]["command"]
         flags = {str(word).removeprefix("--").partition("=")[0] for word in command}
         assert flags & {"cluster-cidr", "allocate-node-cidrs"} == expected
 
@@ -104,8 +104,8 @@ def test_kube_proxy_in_iptables_mode_gets_what_iptables_needs() -> None:
     paths = [volume["hostPath"]["path"] for volume in pod["volumes"] if "hostPath" in volume]
     assert paths == ["/run/xtables.lock"]
     config = get(world, "v1", "ConfigMap", "kube-proxy", "kube-system")["data"]["config.conf"]
-    assert render.load(config)["mode"] == "iptables" and "clusterCIDR" not in config
-    assert render.load(world.host.files["/var/lib/kubelet/config.yaml"].data)["makeIPTablesUtilChains"]
+    assert yaml_text.load(config)["mode"] == "iptables" and "clusterCIDR" not in config
+    assert yaml_text.load(world.host.files["/var/lib/kubelet/config.yaml"].data)["makeIPTablesUtilChains"]
 
 
 def test_a_disabled_kube_proxy_is_not_installed_by_a_later_init() -> None:

@@ -7,7 +7,7 @@ import datetime
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.engine.events import Event, Notice
 from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import restarts
@@ -47,7 +47,7 @@ class Choosy(World):
 
     def _refuses(self) -> bool:
         data = self.host.files.get(CONFIG)
-        return data is not None and render.load(data.data).get("maxPods") == REFUSED
+        return data is not None and yaml_text.load(data.data).get("maxPods") == REFUSED
 
     def _beat(self, started: float) -> None:
         node = self.api.get("v1", "Node", self.host.name) if self.api.unavailable is None else None
@@ -84,20 +84,20 @@ def test_a_corrected_setting_is_applied_after_a_rollback(world: World) -> None:
     with pytest.raises(errors.KubebootError):
         type_init(world, f"kubelet: {{maxPods: {REFUSED}}}")
     type_init(world, "kubelet: {maxPods: 70}")
-    assert render.load(world.host.files[CONFIG].data)["maxPods"] == 70
+    assert yaml_text.load(world.host.files[CONFIG].data)["maxPods"] == 70
     assert type_init(world).changed == 0
 
 
 def test_kubelets_that_an_earlier_run_broke_are_repaired(world: World) -> None:
     """An earlier version could cause this by accepting the kubelet's status from before the restart."""
     file = world.host.files[CONFIG]
-    bad = render.dump({**render.load(file.data), "maxPods": REFUSED}).encode()
+    bad = yaml_text.dump({**yaml_text.load(file.data), "maxPods": REFUSED}).encode()
     world.host.write(CONFIG, bad, 0o600)
     world.host.restart(restarts.KUBELET_UNIT)
     assert not world.runs(restarts.KUBELET_UNIT)
     type_init(world, "kubelet: {maxPods: 61}")
     assert world.runs(restarts.KUBELET_UNIT)
-    assert render.load(world.host.files[CONFIG].data)["maxPods"] == 61
+    assert yaml_text.load(world.host.files[CONFIG].data)["maxPods"] == 61
 
 
 def test_a_manifest_whose_pod_crashes_is_rolled_back(world: World) -> None:

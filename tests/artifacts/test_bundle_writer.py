@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.artifacts import bundle_writer, directory, push
 from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.artifacts.bundle import Bundle
@@ -78,10 +78,10 @@ def test_a_manually_assembled_directory_needs_only_checksums_in_its_lock_file(
     """Archive members that the lock file does not list are looked up in the archives."""
     root = tmp_path / "usb"
     complete = filled(user, root)
-    data = render.load((root / "lock.yaml").read_bytes())
+    data = yaml_text.load((root / "lock.yaml").read_bytes())
     for entry in (*data["files"].values(), *(e for each in data["images"].values() for e in each.values())):
         entry.pop("members", None)
-    (root / "lock.yaml").write_text(render.dump(data))
+    (root / "lock.yaml").write_text(yaml_text.dump(data))
     assert (
         ReleaseSource(complete.release, directory.Directory(root, LockData())).catalog() == complete.catalog()
     )

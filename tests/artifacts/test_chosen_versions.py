@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts import chosen_versions, sources
 from kubeboot.config.rules import all_rules
 from kubeboot.config.rules.artifacts import VERSION_PREFIXES
@@ -35,7 +35,7 @@ def publishing(root: Path, versions: dict[str, str]) -> Iterator[Desk]:
 
 def printed_setting(text: str) -> dict[str, Any]:
     [setting] = re.findall(r"`(artifacts: [^`]+)`", " ".join(text.split()))
-    return dict(render.load(setting)["artifacts"])
+    return dict(yaml_text.load(setting)["artifacts"])
 
 
 def test_the_hint_for_missing_files_leads_to_a_bundle_of_the_proven_releases(tmp_path: Path) -> None:
@@ -88,7 +88,7 @@ def problems(versions: dict[str, str]) -> list[str]:
 
 
 def test_every_pin_can_be_chosen() -> None:
-    table = render.load(resources.files("kubeboot.artifacts").joinpath("lock.yaml").read_text())
+    table = yaml_text.load(resources.files("kubeboot.artifacts").joinpath("lock.yaml").read_text())
     pins = table["releases"]["1.37"] | {name: each["version"] for name, each in table["tools"].items()}
     del pins["kubernetes"], pins["cilium-chart"]
     assert pins.keys() == VERSION_PREFIXES.keys()
@@ -123,4 +123,4 @@ def test_a_cluster_keeps_a_choice_until_it_is_null() -> None:
         for each in cluster.store.list("configmaps")
         if each["metadata"]["name"] == "kubeboot-config"
     )
-    assert "versions" not in render.load(stored["cluster.yaml"])["artifacts"]
+    assert "versions" not in yaml_text.load(stored["cluster.yaml"])["artifacts"]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from tests.cli.support import Ran, run
 from tests.fakes import downloads, registry, tls
 from tests.fakes.internet import REGISTRIES, Internet, a_release
@@ -34,7 +34,7 @@ class Desk:
             **artifacts,
         }
         head = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster"}
-        (self.root / "c.yaml").write_text(render.dump({**head, "artifacts": said}))
+        (self.root / "c.yaml").write_text(yaml_text.dump({**head, "artifacts": said}))
 
     def __call__(self, *arguments: str) -> Ran:
         return run(*arguments, "--config", str(self.root / "c.yaml"))

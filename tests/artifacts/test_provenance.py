@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import releases
 from kubeboot.artifacts.http import HttpClient
@@ -33,7 +33,7 @@ MIRROR = "https://mirror.example.org"
 WARNING = f"checksums come from a mirror ({MIRROR})"
 PAGE = (Path(__file__).parents[2] / "docs" / "offline.md").read_text()
 SETTINGS, ONLINE, AT_THE_SITE = re.findall(r"```\w*\n(.*?)```", PAGE.partition("## Use mirrors")[2], re.S)[:3]
-MIRRORS = render.load(SETTINGS)["artifacts"]["mirrors"]
+MIRRORS = yaml_text.load(SETTINGS)["artifacts"]["mirrors"]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -68,7 +68,7 @@ def configure(**artifacts: Any) -> ClusterSpec:
     here = Path.cwd()
     paths = {"caFile": f"{here}/ca.pem", "cacheDir": f"{here}/cache", "lockFile": f"{here}/lock.yaml"}
     document = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", "artifacts": paths | artifacts}
-    Path("cluster.yaml").write_text(render.dump(document))
+    Path("cluster.yaml").write_text(yaml_text.dump(document))
     return ClusterSpec.model_validate({"artifacts": paths | artifacts}, strict=False)
 
 
@@ -81,7 +81,7 @@ def count_warnings(command: str) -> int:
 @pytest.mark.parametrize("is_honest", [True, False])
 def test_the_example_in_the_manual_accepts_only_the_publishers_files(sites: Sites, is_honest: bool) -> None:
     settings, at_the_site = (text.replace("/etc/", f"{Path.cwd()}/etc/") for text in (SETTINGS, AT_THE_SITE))
-    artifacts = render.load(settings)["artifacts"]
+    artifacts = yaml_text.load(settings)["artifacts"]
     configure(**artifacts, cacheDir=f"{Path.cwd()}/online")
     locked = run(*shlex.split(ONLINE)[1:])
     assert (locked.code, sites.mirror.asked) == (0, []), locked.err

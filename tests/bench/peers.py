@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.artifacts.api import Catalog
 from tests.bench import machines, observe
 from tests.bench.machines import HERE, Machine, ProcessorTime
@@ -92,13 +92,13 @@ def kube_proxy(catalog: Catalog, server: str, mode: str = "nftables") -> str:
     values = {"kubeconfig": own, "pod_subnet": "10.244.0.0/16", "ipv6": False}
     values |= {"server": f"https://{server}:6443"}
     files = tuple(
-        (name, _theirs(render.template(f"kube-proxy/{name}.j2", **values), mode))
+        (name, _theirs(templating.template(f"kube-proxy/{name}.j2", **values), mode))
         for name in ("config.conf", "kubeconfig.conf")
     )
     image = catalog.image("kube-proxy").name
     template = "kube-proxy/objects.yaml.j2"
     uses_iptables = mode == "iptables"
-    return render.template(
+    return templating.template(
         template,
         image=image,
         files=files,
@@ -111,11 +111,11 @@ def kube_proxy(catalog: Catalog, server: str, mode: str = "nftables") -> str:
 
 def _theirs(text: str, mode: str) -> str:
     """Remove kubeboot's speed tuning from a configuration. In iptables mode, serve all NodePorts."""
-    config = render.load(text)
+    config = yaml_text.load(text)
     config.pop("nftables", None)
     if "mode" in config and mode == "iptables":
         config |= {"mode": mode, "nodePortAddresses": None, "iptables": {"localhostNodePorts": False}}
-    return render.dump(config)
+    return yaml_text.dump(config)
 
 
 def _sample(peer: str, machine: Machine, act: Callable[[float], dict[str, Any]]) -> Sample:

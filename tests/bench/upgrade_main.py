@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from lablib import build
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog
 from kubeboot.artifacts.bundle import Bundle
 from tests.bench import failover_cluster, fleet_lab, machines, observe, versus
@@ -68,13 +68,13 @@ def documented(lab: Mapping[str, Machine]) -> None:
 
 def use_etcd(first: Machine, catalog: Catalog) -> None:
     """Configure kubeadm to install the same etcd version as kubeboot."""
-    config_map = render.load(
+    config_map = yaml_text.load(
         first.run(*KUBECTL, "get", "-n", "kube-system", "cm", "kubeadm-config", "-o", "yaml")
     )
-    config = render.load(config_map["data"]["ClusterConfiguration"])
+    config = yaml_text.load(config_map["data"]["ClusterConfiguration"])
     config["etcd"]["local"]["imageTag"] = catalog.image("etcd").name.rpartition(":")[2]
-    config_map["data"]["ClusterConfiguration"] = render.dump(config)
-    first.run(*KUBECTL, "replace", "-f", "-", stdin=render.dump(config_map).encode())
+    config_map["data"]["ClusterConfiguration"] = yaml_text.dump(config)
+    first.run(*KUBECTL, "replace", "-f", "-", stdin=yaml_text.dump(config_map).encode())
 
 
 def load_images(machine: Machine, bundle: Bundle) -> None:

@@ -18,7 +18,7 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import InitResult, JoinResult, ResetResult, TokenCreateResult
 from kubeboot.actions.removal import reset
 from kubeboot.actions.setup import init, join
-from kubeboot.actions.setup.preflight import run_preflight
+from kubeboot.actions.setup.check_machine import run_preflight
 from kubeboot.actions.status import status
 from kubeboot.actions.status.status import Status
 from kubeboot.actions.support import archive

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.pki import inspect, kubeconfig, tokens
 from tests.cli.support import run
 from tests.fakes import tls
@@ -29,13 +29,13 @@ def _in_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
 
 def config(**fields: object) -> str:
     Path("in.yaml").write_text(
-        render.dump({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **fields})
+        yaml_text.dump({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **fields})
     )
     return "--config=in.yaml"
 
 
 def files_of(role: str) -> dict[str, str]:
-    document = render.load((OUT / f"{role}.yaml").read_text())
+    document = yaml_text.load((OUT / f"{role}.yaml").read_text())
     return {Path(file["path"]).name: file["content"] for file in document["write_files"]}
 
 
@@ -64,7 +64,7 @@ def test_the_settings_are_valid_without_the_workstations_files(tmp_path: Path) -
     policy.unlink()
     for role in (FIRST, "worker"):
         Path("out.yaml").write_text(files_of(role)["cluster.yaml"])
-        settings = render.load(run("config", "print", "--effective", "out.yaml").out)
+        settings = yaml_text.load(run("config", "print", "--effective", "out.yaml").out)
         assert settings["openFirewall"]
         assert ("name" in settings["node"]) == bool(settings["audit"]["policy"]) == (role == FIRST)
 
@@ -73,7 +73,7 @@ def test_each_node_blocks_the_metadata_service_before_kubeboot_runs() -> None:
     run(*COMMAND, config(loadBalancer={"mode": "machines"}, node={"advertiseAddress": "192.0.2.12"}))
     for role in (FIRST, "control-plane", "worker"):
         assert '"169.254.169.254 ' in files_of(role)["block-metadata"]
-        first, second = render.load((OUT / f"{role}.yaml").read_text())["runcmd"]
+        first, second = yaml_text.load((OUT / f"{role}.yaml").read_text())["runcmd"]
         assert first == "systemctl enable --now kubeboot-metadata.service" and "first-boot" in second
     assert "metadata" not in (OUT / "load-balancer.yaml").read_text()
 
@@ -81,7 +81,7 @@ def test_each_node_blocks_the_metadata_service_before_kubeboot_runs() -> None:
 @pytest.mark.parametrize("fields", [{"blockMetadata": False}, {"metadataAddresses": ["192.0.2.80"]}])
 def test_the_settings_of_the_metadata_service_reach_the_user_data(fields: dict[str, object]) -> None:
     run(*COMMAND, config(networking=fields))
-    assert render.load(files_of(FIRST)["cluster.yaml"])["networking"] == fields
+    assert yaml_text.load(files_of(FIRST)["cluster.yaml"])["networking"] == fields
     script = files_of("worker").get("block-metadata")
     assert script is None if "blockMetadata" in fields else '"192.0.2.80"' in str(script)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.hints.mentions import FLAGS
 
@@ -80,7 +80,7 @@ def _two_clusters() -> DataCentre:
         centre.run(f"up --control-plane {address} --config {settings} --save-to {name}").require_success()
         centre.run(f"kubeconfig --merge --config {name}/cluster.yaml").require_success()
         centre.write(f"{name}.json", Path(centre.directory, centre.inventory(f"{name}-cp-1")).read_text())
-        saved = render.load(Path(centre.directory, name, "cluster.yaml").read_bytes())
+        saved = yaml_text.load(Path(centre.directory, name, "cluster.yaml").read_bytes())
         for suffix, field in (("hosts", "hosts"), ("id", "clusterID"), ("name", "clusterName")):
             part = {key: saved[key] for key in ("apiVersion", "kind", field)}
             centre.write(f"{name}-{suffix}.yaml", json.dumps(part))

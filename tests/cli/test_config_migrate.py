@@ -6,7 +6,7 @@ import pathlib
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config import loader, schema
 from kubeboot.config.layers import PRINT, Purpose
 from kubeboot.config.loader import Sources
@@ -75,10 +75,10 @@ def test_print_shows_file_paths_and_inlines_the_files_with_effective(tmp_path: p
     patches.mkdir()
     (patches / "etcd+merge.yaml").write_text("metadata: {labels: {a: b}}\n")
     text = f"{HEAD}audit: {{policyFile: {policy}}}\npatches: {{directory: {patches}}}\n"
-    named = render.load(run("config", "print", "--config", "-", stdin=text).out)
+    named = yaml_text.load(run("config", "print", "--config", "-", stdin=text).out)
     assert named["audit"]["policyFile"] == str(policy) and named["patches"]["directory"] == str(patches)
     ran = run("config", "print", "--effective", "--config", "-", stdin=text)
-    read = render.load(ran.out)
+    read = yaml_text.load(ran.out)
     assert read["audit"]["policy"]["rules"] == [{"level": "Metadata"}] and "policyFile" not in read["audit"]
     assert read["patches"]["inline"] == [
         {"target": "etcd", "type": "merge", "patch": "metadata: {labels: {a: b}}\n"}

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.objects import configmaps
 from tests.fakes import tls
@@ -57,12 +57,12 @@ installation.hold()
 shutil.rmtree("templates")
 for path in pathlib.Path("kubeboot").rglob("*.*"):
     path.write_text("raise SystemExit('this is the next version')")
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.artifacts import releases
 from kubeboot.config import addons, component_schema
 from kubeboot.host import commands
 assert "metrics-server" in addons.shipped() and releases.shipped_lock() and component_schema.for_minor(37)
-assert commands.probe().stdin.startswith(b"# Prints") and "reboot" in render.template("os/reboot-reasons.sh")
+assert commands.probe().stdin.startswith(b"# Prints") and "reboot" in templating.read("os/reboot-reasons.sh")
 """
 
 
@@ -106,7 +106,7 @@ def test_status_with_a_kubeconfig_imports_few_modules(tmp_path: Path) -> None:
             "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
             "current-context": "a",
         }
-        (tmp_path / "config").write_text(render.dump(config))
+        (tmp_path / "config").write_text(yaml_text.dump(config))
         home = f"import os; os.environ['XDG_STATE_HOME'] = {str(tmp_path)!r}; os.geteuid = lambda: 1000"
         ran = python(home, RUN, argv=("status", "--kubeconfig", str(tmp_path / "config"), "-o", "json"))
     assert "coredns" in [part["name"] for part in json.loads(ran.stdout)["missing"]], ran.stderr

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -148,7 +148,7 @@ def test_it_is_forgotten_when_a_successor_is_made(centre: DataCentre, line: str)
 def test_it_is_forgotten_when_init_makes_a_successor_on_the_workstation() -> None:
     centre = _created().fork()
     centre.run(f"down --yes {FILE}").require_success()
-    file = centre.config("", clusterID=render.load(text(centre))["clusterID"])
+    file = centre.config("", clusterID=yaml_text.load(text(centre))["clusterID"])
     centre.run(f"init --config {file}", on="cp-1").require_success()
     assert_loss_is_not_hidden(centre)
 
@@ -157,9 +157,9 @@ def test_it_is_forgotten_when_init_makes_a_successor_on_the_workstation() -> Non
 def _replaced_by_a_colleague() -> DataCentre:
     centre = _removed().fork()
     centre.run(f"up --new-cluster {FILE}", env=elsewhere(centre)).require_success()
-    admin = render.load(centre["cp-1"].content("/etc/kubernetes/admin.conf"))
+    admin = yaml_text.load(centre["cp-1"].content("/etc/kubernetes/admin.conf"))
     admin["clusters"][0]["cluster"]["server"] = f"https://{centre['cp-1'].address}:6443"
-    centre.write("admin.conf", render.dump(admin))
+    centre.write("admin.conf", yaml_text.dump(admin))
     return centre
 
 

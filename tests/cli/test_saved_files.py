@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.cluster import succession
 from kubeboot.migrations import saved_files as earlier_files
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
@@ -43,7 +43,7 @@ def text(centre: DataCentre, name: str) -> str:
 
 def assert_current(centre: DataCentre) -> None:
     own = centre["cp-1"].read("/var/lib/kubeboot/cluster-id").decode().strip()
-    saved = render.load(text(centre, "cluster.yaml"))
+    saved = yaml_text.load(text(centre, "cluster.yaml"))
     assert saved["clusterID"] and "clusterState" not in saved
     centre.run("token list --config cluster.yaml").require_success()
     assert own in text(centre, "kubeconfig") and not Path(centre.directory, "kubeconfig-2").exists()

@@ -14,7 +14,7 @@ from typing import Any
 import click
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.artifacts import tools
 from kubeboot.cli import unasked_files
 from kubeboot.cli.commands import up
@@ -135,7 +135,7 @@ def test_all_that_up_saves_from_its_flags_passes(tmp_path: Path, monkeypatch: py
 
 @pytest.mark.parametrize("commit", [earlier.V1_4, earlier.V1_3])
 def test_the_files_that_earlier_releases_saved_pass(commit: str, tmp_path: Path) -> None:
-    saved = render.load(earlier._read(commit)["saved"]["cluster.yaml"])
+    saved = yaml_text.load(earlier._read(commit)["saved"]["cluster.yaml"])
     assert saved["hosts"] and refusal(write(tmp_path / "cluster.yaml", saved, 0o666)) is None
 
 

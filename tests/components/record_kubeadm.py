@@ -17,7 +17,7 @@ import sys
 import tempfile
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 
 GOLDEN = pathlib.Path(__file__).parents[1] / "golden"
 EXAMPLES = GOLDEN / "cli-kubeadm-examples"
@@ -44,7 +44,7 @@ def record(kubeadm: str, example: pathlib.Path) -> dict[str, Any] | None:
             print(f"{example.name}: {ran.stderr.strip().splitlines()[-1]}", file=sys.stderr)
             return None
         (made,) = pathlib.Path(root, "etc/kubernetes/tmp").iterdir()
-        return {p.stem: render.load(_own(p)) for p in sorted(made.glob("*.yaml")) if p.stem in COMPONENTS}
+        return {p.stem: yaml_text.load(_own(p)) for p in sorted(made.glob("*.yaml")) if p.stem in COMPONENTS}
 
 
 def _own(path: pathlib.Path) -> str:

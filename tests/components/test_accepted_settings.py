@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import stacked_etcd
@@ -58,7 +58,7 @@ def test_flags_and_files_are_known_to_the_components(minor: int, text: str) -> N
     proxy = dict(kube_proxy.values(spec)["files"])["config.conf"]  # type: ignore[call-overload]
     files = {
         "KubeletConfiguration": {**shared, **kubelet.node_config(NODE, shared, version)},
-        "KubeProxyConfiguration": render.load(proxy),
+        "KubeProxyConfiguration": yaml_text.load(proxy),
     }
     for type_, fields in files.items():
         problems += field_types.check_type((type_,), type_, without_head(fields), schema)
@@ -76,7 +76,7 @@ def test_crash_loop_back_off_is_not_set_for_a_kubelet_that_refuses_it() -> None:
 
 def spec_of(version: str, text: str = "{}") -> ClusterSpec:
     head = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", "kubernetesVersion": version}
-    return load(render.dump({**head, **render.load(text)})).spec
+    return load(yaml_text.dump({**head, **yaml_text.load(text)})).spec
 
 
 TUNED_ETCD = """

@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.runtime import crictl
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan
@@ -39,7 +39,7 @@ def test_both_files_follow_the_source_and_the_runtime_until_a_reset_removes_them
     for salt, socket in (("old", ""), ("new", CRIO), ("old", "")):
         rerun(world, plan(world, salt, socket))
         assert world.host.read(BINARY) == f"crictl 1.0 {salt}".encode()
-        endpoint = render.load(world.host.files[crictl.CONFIG].data)["runtime-endpoint"]
+        endpoint = yaml_text.load(world.host.files[crictl.CONFIG].data)["runtime-endpoint"]
         assert endpoint == (socket or "unix:///run/containerd/containerd.sock")
     go(reset_plan(world), world)
     assert not {BINARY, crictl.CONFIG} & set(world.host.files)

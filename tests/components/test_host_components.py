@@ -7,7 +7,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.kubelet import config, kubelet_service
 from kubeboot.components.node import kernel
 from kubeboot.components.other_software import scope as reset_scope
@@ -56,7 +56,7 @@ def steps(source: FakeSource, node: NodeSettings = NODE, spec: ClusterSpec = SPE
 
 
 def shared(spec: ClusterSpec) -> str:
-    return render.dump(config.kubelet_config(spec))
+    return yaml_text.dump(config.kubelet_config(spec))
 
 
 def stand_in(step_id: str) -> Step:

@@ -7,7 +7,7 @@ import json
 import pathlib
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd
@@ -64,7 +64,7 @@ def ours(spec: ClusterSpec, name: str, node: NodeSettings) -> dict[str, Any]:
         "kube-controller-manager": control_plane_pods.controller_manager_pod(spec, image),
         "kube-scheduler": control_plane_pods.scheduler_pod(spec, image),
     }
-    found: dict[str, Any] = render.load(static_pod.with_patches(made[name], spec).render("0" * 32, DEBIAN))
+    found: dict[str, Any] = yaml_text.load(static_pod.with_patches(made[name], spec).render("0" * 32, DEBIAN))
     return found
 
 

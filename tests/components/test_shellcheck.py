@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.credentials import certificate_approver, certificate_timer
 from kubeboot.components.etcd import defragmentation, snapshots
 from kubeboot.components.network import firewall, metadata_block, policy_gate, restricted_ports
@@ -62,12 +62,12 @@ def rendered() -> Iterator[str]:
     yield metadata_block.contents(("192.0.2.80",))[metadata_block.SCRIPT]
     yield policy_gate.script("worker-1")
     yield certificate_timer.script()
-    yield render.template("os/report-reboot.sh.j2")
-    yield render.template("firewall/docker-forwarding.sh.j2", links=("cni0", "flannel.1"))
+    yield templating.template("os/report-reboot.sh.j2")
+    yield templating.template("firewall/docker-forwarding.sh.j2", links=("cni0", "flannel.1"))
     for is_used in (False, True):
         download = is_used and {"url": "https://example.org/kubeboot", "sha256": "0" * 64}
         options = {"download": download, "is_first": is_used, "ca_key_command": is_used}
-        yield render.template(
+        yield templating.template(
             "first-boot/run.sh.j2", managers=MANAGERS if is_used else (), **options, **FIRST_BOOT
         )
 

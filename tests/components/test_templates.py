@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import installation, render
+from kubeboot import installation, yaml_text
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.node import kernel
@@ -47,10 +47,10 @@ FILES = {
     "containerd-in-a-container.service": containerd.unit(CONTAINER, CATALOG),
     "kubelet.service": kubelet_service.unit(CATALOG),
     "kubelet-10-kubeadm.conf": kubelet_service.kubeadm_drop_in(CATALOG),
-    "kubelet-node.conf": render.dump(kubelet_config.node_config(PLAIN)),
-    "kubelet-node-control-plane.conf": render.dump(kubelet_config.node_config(CONTROL_PLANE)),
-    "kubelet-node-in-a-container.conf": render.dump(kubelet_config.node_config(CONTAINER)),
-    "kubelet-config.yaml": render.dump(kubelet_config.kubelet_config(SPEC)),
+    "kubelet-node.conf": yaml_text.dump(kubelet_config.node_config(PLAIN)),
+    "kubelet-node-control-plane.conf": yaml_text.dump(kubelet_config.node_config(CONTROL_PLANE)),
+    "kubelet-node-in-a-container.conf": yaml_text.dump(kubelet_config.node_config(CONTAINER)),
+    "kubelet-config.yaml": yaml_text.dump(kubelet_config.kubelet_config(SPEC)),
     "kubeadm-flags.env": kubelet_config.flags_env(CONTROL_PLANE),
     "resolv.conf": kubelet_service.resolv_conf(CONTAINER),
     "sysctl.conf": kernel.sysctl_file(kernel.settings(SPEC, 16)),
@@ -77,7 +77,7 @@ KUBEADM_DIFFERS = {
 
 def test_the_shared_config_matches_kubeadms_except_for_explained_differences() -> None:
     ours = kubelet_config.kubelet_config(SPEC)
-    theirs = render.load((GOLDEN / "kubeadm-1.37.1" / "kubelet-config.yaml").read_text())
+    theirs = yaml_text.load((GOLDEN / "kubeadm-1.37.1" / "kubelet-config.yaml").read_text())
     differ = {key for key in {*ours, *theirs} if ours.get(key) != theirs.get(key)}
     assert differ == set(KUBEADM_DIFFERS)
 
@@ -215,7 +215,7 @@ DIGESTED = (
 
 
 def test_every_kubelet_input_changes_its_digest() -> None:
-    shared = render.dump(kubelet_config.kubelet_config(SPEC))
+    shared = yaml_text.dump(kubelet_config.kubelet_config(SPEC))
     digests = {kubelet_service.input_digest(shared, node, CATALOG) for node in (PLAIN, *DIGESTED)}
     assert len(digests) == 1 + len(DIGESTED)
     assert kubelet_service.input_digest(shared, PLAIN, FakeSource("newer").catalog()) not in digests

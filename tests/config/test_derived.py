@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.components.kubelet import config, kubelet_service
@@ -83,7 +83,7 @@ def test_audit_and_admission_settings_produce_flags_volumes_and_files() -> None:
     assert mounts["audit-log"] == ("/var/log/kubernetes/audit", False, "DirectoryOrCreate")
     assert mounts["admission-config"] == (derived.ADMISSION_CONFIG, True, "File")
     assert {derived.AUDIT_POLICY, derived.ADMISSION_CONFIG} <= set(pod.inputs), "a change restarts it"
-    files = {step.path: render.load(step.data) for step in files_of(found)}
+    files = {step.path: yaml_text.load(step.data) for step in files_of(found)}
     assert files == {derived.AUDIT_POLICY: POLICY, derived.ADMISSION_CONFIG: PLUGINS}
 
 
@@ -176,7 +176,7 @@ def test_a_kubelet_has_the_clusters_settings_and_its_patches() -> None:
     found = spec(patches={"inline": [{"target": "kubeletconfiguration", "patch": "maxPods: 9"}]})
     made = kubelet_service.steps(found, NODE, source.catalog(), source, "kind: K\nmaxPods: 5\nother: 1\n")
     (config,) = [s for s in made if s.id == "kubelet/config" and isinstance(s, files.EnsureFile)]
-    assert render.load(config.data) == {"kind": "K", "maxPods": 9, "other": 1}
+    assert yaml_text.load(config.data) == {"kind": "K", "maxPods": 9, "other": 1}
     plain = kubelet_service.steps(spec(), NODE, source.catalog(), source, "kind: K\nmaxPods: 5\n")
     (config,) = [s for s in plain if s.id == "kubelet/config" and isinstance(s, files.EnsureFile)]
     assert config.data == b"kind: K\nmaxPods: 5\n", "byte for byte as the cluster has it"
@@ -189,7 +189,7 @@ def test_extra_kubelet_flags_come_last() -> None:
 
 def proxy_config(found: ClusterSpec) -> dict[str, Any]:
     (config,) = [o for o in addon_objects("kube-proxy", found) if o["kind"] == "ConfigMap"]
-    loaded: dict[str, Any] = render.load(config["data"]["config.conf"])
+    loaded: dict[str, Any] = yaml_text.load(config["data"]["config.conf"])
     return loaded
 
 

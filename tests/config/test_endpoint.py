@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import standalone
 from kubeboot.components.load_balancer import haproxy, keepalived
@@ -49,7 +49,7 @@ VIRTUAL = spec(address="192.0.2.100")
 
 
 def facts(wanted: ClusterSpec) -> ClusterFacts:
-    text = render.dump({"kind": "KubeletConfiguration"})
+    text = yaml_text.dump({"kind": "KubeletConfiguration"})
     return ClusterFacts(CA, wanted, text, (("192.0.2.11", 6443),), "v1.37.3")
 
 
@@ -145,7 +145,7 @@ def test_without_haproxy_each_machine_gets_a_kubeconfig_for_its_network_pods(
 ) -> None:
     plan = every_plan(EXTERNAL)["init" if node is CP else "worker"]
     step = next(step for step in plan.steps if step.id == "kubeconfig/network")
-    (cluster,) = render.load(step.data.decode())["clusters"]  # type: ignore[attr-defined]
+    (cluster,) = yaml_text.load(step.data.decode())["clusters"]  # type: ignore[attr-defined]
     assert cluster["cluster"]["server"] == f"https://{server}"
     assert ("w-1" if node is WORKER else "cp-1", "kubeconfig/network") in engine_plan.predecessors(plan)[
         (node.name, "kubelet/service")
@@ -175,7 +175,7 @@ def test_the_virtual_ip_is_not_used_as_the_address_of_the_node_that_holds_it() -
 def test_the_virtual_ip_is_in_the_certificates_and_the_stored_configuration() -> None:
     assert "192.0.2.100" in certificates.site(VIRTUAL, CP).cert_sans
     text = configmaps.kubeboot_config(VIRTUAL, "192.0.2.100:8443")["data"][configmaps.KUBEBOOT_KEY]
-    assert render.load(text)["loadBalancer"]["virtualIP"]["address"] == "192.0.2.100"
+    assert yaml_text.load(text)["loadBalancer"]["virtualIP"]["address"] == "192.0.2.100"
 
 
 def test_router_ids_differ_for_all_addresses_of_a_subnet() -> None:
@@ -219,7 +219,7 @@ def test_a_virtual_ip_that_no_machine_claims_is_explained_with_the_keepalived_lo
 
 
 def test_keepalived_is_not_privileged() -> None:
-    pod = render.load(keepalived.pod(VIRTUAL, CP, "keepalived").render("x"))["spec"]
+    pod = yaml_text.load(keepalived.pod(VIRTUAL, CP, "keepalived").render("x"))["spec"]
     context = pod["containers"][0]["securityContext"]
     assert context == {
         "allowPrivilegeEscalation": False,

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import external_etcd
@@ -159,7 +159,7 @@ def plans_before(plan: Plan, step: str) -> set[str]:
 
 
 def test_an_additional_control_plane_does_not_join_etcd() -> None:
-    cluster = ClusterFacts(b"", external(), render.dump({"kind": "K"}), (("192.0.2.12", 6443),), "v1.37.3")
+    cluster = ClusterFacts(b"", external(), yaml_text.dump({"kind": "K"}), (("192.0.2.12", 6443),), "v1.37.3")
     found = ids(join.plan_control_plane(external(), NODE, FakeSource(), cluster, GIVEN, has_api_server=False))
     assert not [step for step in found if step.startswith(NO_ETCD)]
     assert {"pki/external-etcd-ca-crt", "pki/external-etcd-crt", "pki/external-etcd-key"} <= found

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config.rules import all_rules, feature_gates
 from kubeboot.config.spec import ClusterSpec
 
@@ -17,7 +17,7 @@ kubelet: {maxPods: 60, featureGates: {SidecarContainers: true}}
 
 
 def spec(text: str) -> ClusterSpec:
-    return ClusterSpec.model_validate_json(json.dumps(render.load(text)))
+    return ClusterSpec.model_validate_json(json.dumps(yaml_text.load(text)))
 
 
 def test_a_removed_gate_with_its_default_value_is_dropped() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config import derived, layers, loader, versions
 from kubeboot.config.problems import ConfigProblems
 from tests.cli.support import run
@@ -102,7 +102,7 @@ LABELS = [
 def test_a_file_is_migrated_without_a_warning(head: str, text: str, wanted: Mapping[str, Any]) -> None:
     ran = run("config", "migrate", "-", stdin=head + text)
     assert ran.code == 0 and "warning" not in ran.err, ran.err
-    assert {field: derived.value_at(render.load(ran.out), field) for field in wanted} == wanted
+    assert {field: derived.value_at(yaml_text.load(ran.out), field) for field in wanted} == wanted
 
 
 def test_migrate_warns_about_flannel_unless_the_pod_network_is_chosen() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config.kubernetes_yaml import dump, load_all
 from tests.every import every
 from tests.fakes.yaml_scalars import plain_scalars
@@ -34,13 +34,13 @@ def test_dumped_yaml_means_the_same_to_every_parser() -> None:
         **{text: text for text in texts},
     }
     written = dump(document)
-    for found in (next(load_all(written)), next(load_all(written, compatible=True)), render.load(written)):
+    for found in (next(load_all(written)), next(load_all(written, compatible=True)), yaml_text.load(written)):
         assert repr(found) == repr(document)
 
 
 def test_a_template_that_an_earlier_version_imported_keeps_its_strings() -> None:
     document = {text: text for text in plain_scalars(2, 2000)}
-    assert next(load_all(render.dump(document), compatible=True)) == document
+    assert next(load_all(yaml_text.dump(document), compatible=True)) == document
 
 
 ALIASES = "- &a0 text\n" + "".join(f"- &a{n + 1} [*a{n}, *a{n}]\n" for n in range(40))

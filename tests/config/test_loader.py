@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config import layers, loader, schema
 from kubeboot.config.layers import Layer, Setting
 from kubeboot.config.loader import Sources
@@ -81,7 +81,7 @@ node:
     assert spec.api_server.cert_sans == ("a.example.org", "*.example.org", "10.9.9.9", "fd00::1")
     assert spec.api_server.extra_volumes[0].path_type == "DirectoryOrCreate"
     assert spec.node.taints is not None
-    printed = render.dump(schema.to_full_document(spec))
+    printed = yaml_text.dump(schema.to_full_document(spec))
     assert load(printed).spec == spec
 
 

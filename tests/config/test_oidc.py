@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config import derived, security, versions
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import API_VERSION, ClusterSpec
@@ -22,7 +22,9 @@ CA = tls.authority().certificate.decode()
 
 
 def spec(**fields: Any) -> ClusterSpec:
-    return load(render.dump({"apiVersion": API_VERSION, "kind": "Cluster", "oidc": [ISSUER], **fields})).spec
+    return load(
+        yaml_text.dump({"apiVersion": API_VERSION, "kind": "Cluster", "oidc": [ISSUER], **fields})
+    ).spec
 
 
 def issuer(**fields: Any) -> dict[str, Any]:
@@ -52,7 +54,7 @@ def test_an_adopted_cluster_gets_issuers_and_keeps_its_anonymous_access(fields: 
 
 def test_the_field_is_stored() -> None:
     found = spec(**issuer(certificateAuthority=CA, usernamePrefix="", requiredClaims={"hd": "example.org"}))
-    text = render.dump(configmaps.cluster_document(found, "192.0.2.1:8443"))
+    text = yaml_text.dump(configmaps.cluster_document(found, "192.0.2.1:8443"))
     assert cluster.parse_spec(text, "the ConfigMap").oidc == found.oidc
 
 

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.config import included_files
 from kubeboot.config.patches import json_patch, strategic, user_patches
 from kubeboot.config.spec import ClusterSpec, Patch
@@ -249,7 +249,7 @@ json_values = st.recursive(
 def test_any_patch_is_applied_or_refused_with_a_patch_error(change: object, kind: str) -> None:
     try:
         user_patches.apply(
-            POD, [patch(render.dump({"spec": change}) if kind != "json" else str([change]), kind)]
+            POD, [patch(yaml_text.dump({"spec": change}) if kind != "json" else str([change]), kind)]
         )
     except errors.ConfigInvalid as error:
         assert error.reason == "KB_PATCH"

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.kubelet import config, kubelet_service
 from kubeboot.components.optional_addons import controllers
 from kubeboot.config import pool_marks, pools
@@ -22,7 +22,7 @@ CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 
 def spec(host: dict[str, Any] | None = None, **fields: Any) -> ClusterSpec:
     hosts = [{"name": "cp", "role": "control-plane"}, {"name": "w", **(host or {})}]
-    return load(render.dump({"apiVersion": API_VERSION, "kind": "Cluster", "hosts": hosts, **fields})).spec
+    return load(yaml_text.dump({"apiVersion": API_VERSION, "kind": "Cluster", "hosts": hosts, **fields})).spec
 
 
 def problems(host: dict[str, Any] | None = None, **fields: Any) -> list[str]:
@@ -36,7 +36,7 @@ def problems(host: dict[str, Any] | None = None, **fields: Any) -> list[str]:
 def config_text(given: ClusterSpec, role: Role = "worker") -> str:
     given = given.placed(given.hosts[1].placement)
     node = NodeSettings("w", "192.0.2.1", role, pools=pools.resolve(given, role))
-    return kubelet_service.pooled_config(render.dump(config.kubelet_config(given)), given, node)
+    return kubelet_service.pooled_config(yaml_text.dump(config.kubelet_config(given)), given, node)
 
 
 @pytest.mark.parametrize(
@@ -106,10 +106,10 @@ def test_the_last_layer_with_a_kubelet_setting_wins() -> None:
             kubelet=cluster,
             pools={"a": {"kubelet": pool}, "worker": {"kubelet": role}},
         )
-        assert render.load(config_text(given)).get("maxPods") == (host or pool or role or cluster).get(
+        assert yaml_text.load(config_text(given)).get("maxPods") == (host or pool or role or cluster).get(
             "maxPods"
         )
-        assert render.load(config_text(given, "etcd")).get("maxPods") == cluster.get("maxPods")
+        assert yaml_text.load(config_text(given, "etcd")).get("maxPods") == cluster.get("maxPods")
 
 
 def test_equal_settings_give_the_same_file_wherever_they_are_written() -> None:
@@ -127,14 +127,14 @@ def test_equal_settings_give_the_same_file_wherever_they_are_written() -> None:
 
 def test_a_threshold_adds_to_those_in_effect() -> None:
     own = {"kubelet": {"evictionHard": {"memory.available": "1Gi"}}}
-    assert render.load(config_text(spec(own)))["evictionHard"] == {
+    assert yaml_text.load(config_text(spec(own)))["evictionHard"] == {
         "memory.available": "1Gi",
         "nodefs.available": "10%",
         "nodefs.inodesFree": "5%",
         "imagefs.available": "15%",
         "imagefs.inodesFree": "5%",
     }
-    found = render.load(config_text(spec(own, kubelet={"evictionHard": {"pid.available": "9%"}})))
+    found = yaml_text.load(config_text(spec(own, kubelet={"evictionHard": {"pid.available": "9%"}})))
     assert found["evictionHard"] == {"memory.available": "1Gi", "pid.available": "9%"}
 
 
@@ -143,7 +143,7 @@ def test_a_default_follows_the_pools_setting(serializes: bool, parallel: int | N
     given = spec(
         {"kubelet": {"serializeImagePulls": serializes}}, kubelet={"serializeImagePulls": not serializes}
     )
-    assert render.load(config_text(given)).get("maxParallelImagePulls") == parallel
+    assert yaml_text.load(config_text(given)).get("maxParallelImagePulls") == parallel
 
 
 def test_controllers_tolerate_only_the_pools_of_control_planes() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import static_pod_edits
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import existing_cluster, memory, new_cluster
@@ -25,7 +25,7 @@ CONTROL_PLANE = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-sche
 
 def containers(spec: ClusterSpec) -> dict[str, Any]:
     pods = (*static_pod_edits.configured_pods(spec, NODE), haproxy.pod(spec, NODE, ""))
-    return {pod.name: render.load(pod.render(""))["spec"]["containers"][0] for pod in pods}
+    return {pod.name: yaml_text.load(pod.render(""))["spec"]["containers"][0] for pod in pods}
 
 
 def readiness_periods(spec: ClusterSpec) -> dict[str, int]:

@@ -9,7 +9,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config import component_schema, versions, yaml_document
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.rules import all_rules
@@ -103,5 +103,5 @@ def test_the_undamaged_file_is_valid() -> None:
 def test_depth_never_exhausts_the_stack(depth: int) -> None:
     for text in ("[" * depth + "]" * depth, "{a: " * depth + "b" + "}" * depth, "- " * depth + "a"):
         documents, problems = yaml_document.parse(text, "x")
-        assert bool(problems) is (depth > render.MAX_DEPTH)
+        assert bool(problems) is (depth > yaml_text.MAX_DEPTH)
         assert bool(documents) is not bool(problems)

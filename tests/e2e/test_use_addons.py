@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from tests.e2e.support import addons, charts, component_programs, firewalls, image_collection, ip_families
 from tests.e2e.support.addon_uses import (
     USES,
@@ -58,7 +58,7 @@ def test_the_cloud_controller_initializes_the_nodes(lab: Lab, cp: Machine, place
         machine.run("nft", "-f", "-", stdin=firewalls.RULES)
     addons.copy_files(cp, SUPPORT / "lab-cloud")
     charts.give_template(cp, place, "shop", charts.SHOP, "password")
-    charts.give_template(cp, place, "kinds", render.dump(a_definition("Installation")))
+    charts.give_template(cp, place, "kinds", yaml_text.dump(a_definition("Installation")))
     cp.run(
         "kubeboot", "init", "--profile=hardened", "--open-firewall", "--config", "-", stdin=CLUSTER.encode()
     )
@@ -100,7 +100,7 @@ def test_a_chart_is_handed_over_and_taken_back(cp: Machine) -> None:
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "key", "namespace": "shop"}}
     charts.enable(cp, "shop", "--set", "managed=false")
     as_flux = ("apply", "--server-side", "--force-conflicts", "--field-manager=helm-controller", "-f", "-")
-    kubectl(cp, *as_flux, stdin=render.dump(secret | {"data": {"password": changed}}).encode())
+    kubectl(cp, *as_flux, stdin=yaml_text.dump(secret | {"data": {"password": changed}}).encode())
     cp.run("kubeboot", "init")
     assert charts.enable(cp, "shop") == 0
     assert cp.run("kubeboot", "addon", "disable", "shop", check=False).code != 0

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render, timeouts
+from kubeboot import timeouts, yaml_text
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.credentials import admin_group
 from kubeboot.components.load_balancer import haproxy
@@ -126,7 +126,7 @@ def test_an_edited_object_is_previewed_backed_up_and_reported(is_removed: bool) 
             text = f"{describe_object(obj)} was edited outside of kubeboot ({'.'.join((*parents, name))}"
             assert text in look(world, plan)[step].summary
             (warning,) = (warning for warning in warnings_of(world, plan) if text in warning)
-            assert render.load(copy_named_in(world, warning)) == stored
+            assert yaml_text.load(copy_named_in(world, warning)) == stored
             reported += 1
     assert reported > 30
 

@@ -15,7 +15,7 @@ import nacl.secret
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.backup import saved_files
 from kubeboot.components.backup.archive import Archive
 from kubeboot.components.cluster import cluster_description
@@ -92,7 +92,7 @@ def snapshot_of(site: Site) -> bytes:
 
 def encrypt(config: bytes, etcd_key: str, value: bytes) -> bytes:
     """Encrypt a value as an API server does, with the first key of the first provider."""
-    ((provider, settings),) = render.load(config)["resources"][0]["providers"][0].items()
+    ((provider, settings),) = yaml_text.load(config)["resources"][0]["providers"][0].items()
     if provider == "kms":
         return f"k8s:enc:kms:v2:{settings['name']}:".encode() + bytes(len(value))
     key = settings["keys"][0]

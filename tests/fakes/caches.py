@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.migrations import former_wording
 from kubeboot.pki import inspect, pem
@@ -29,12 +29,12 @@ def _writer(write: Callable[[Any], str]) -> Callable[[Any], str]:
 
 
 _CACHED = (
-    (render, "load", _parser),
-    (render, "load_all", _parser),
-    (render, "dump", _writer),
-    (render, "check_size", _cache),
-    (render._environment(), "get_template", _cache),
-    (render, "read", _cache),
+    (yaml_text, "load", _parser),
+    (yaml_text, "load_all", _parser),
+    (yaml_text, "dump", _writer),
+    (yaml_text, "check_size", _cache),
+    (templating._environment(), "get_template", _cache),
+    (templating, "read", _cache),
     (static_pod, "hide_values", _cache),
     (former_wording, "canonical", _cache),
     (pem, "certificates", _cache),

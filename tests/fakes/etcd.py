@@ -10,7 +10,7 @@ import contextlib
 import dataclasses
 from collections.abc import Iterator, Mapping
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.kube.etcd.etcd_api import EtcdRefused, EtcdUnavailable, Member, MemberStatus
 
 LATER = "etcdserver: can only promote a learner member which is in sync with leader"
@@ -36,7 +36,7 @@ def manifest(image: str) -> bytes:
         "initial-advertise-peer-urls": "https://192.0.2.11:2380",
     }
     command = ["etcd", *(f"--{name}={value}" for name, value in flags.items())]
-    return render.dump({"spec": {"containers": [{"image": image, "command": command}]}}).encode()
+    return yaml_text.dump({"spec": {"containers": [{"image": image, "command": command}]}}).encode()
 
 
 def raft_snapshot_of(version: str) -> bytes:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 
 
 def build(manifest: str) -> list[dict[str, Any]]:
     """Return the objects of a flannel source manifest, with the common label and nftables turned off."""
-    objects = list(render.load_all(manifest.replace('"EnableNFTables": true', '"EnableNFTables": false')))
+    objects = list(yaml_text.load_all(manifest.replace('"EnableNFTables": true', '"EnableNFTables": false')))
     spec = next(obj["spec"] for obj in objects if obj["kind"] == "DaemonSet")
     for labels in (spec["selector"]["matchLabels"], spec["template"]["metadata"]["labels"]):
         labels["k8s-app"] = "flannel"

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Image
 from kubeboot.components.kubelet import certificate, kubelet_service
 from kubeboot.components.upgrade import upgrade_steps
@@ -111,9 +111,9 @@ class KubeadmSite(Site):
     @contextlib.contextmanager
     def editing_file(self, machine: str, path: str) -> Iterator[Any]:
         """Yield the document of a YAML file for editing and then write it back."""
-        document = render.load(self.text(machine, path))
+        document = yaml_text.load(self.text(machine, path))
         yield document
-        self.write(machine, path, render.dump(document))
+        self.write(machine, path, yaml_text.dump(document))
 
     def restart_kubelets(self) -> None:
         for host in self.hosts.values():
@@ -226,13 +226,13 @@ def _objects(authority: bytes) -> Iterator[Any]:
     yield rbac.objects()[0]
     yield configmaps.cluster_info(authority, f"{ADDRESSES['cp-1']}:6443")
     for name, data in (
-        (configmaps.KUBEADM, {configmaps.KUBEADM_KEY: render.dump(_CLUSTER)}),
+        (configmaps.KUBEADM, {configmaps.KUBEADM_KEY: yaml_text.dump(_CLUSTER)}),
         (configmaps.KUBELET, {configmaps.KUBELET_KEY: _recorded("kubelet-config")}),
     ):
         metadata = {"name": name, "namespace": rbac.KUBE_SYSTEM}
         yield {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}
     yield from flannel_release.build((_TESTS / "golden/flannel-0.28.4/kube-flannel.yaml").read_text())
-    for obj in render.load_all(_recorded("coredns") + _recorded("kube-proxy")):
+    for obj in yaml_text.load_all(_recorded("coredns") + _recorded("kube-proxy")):
         yield _with_server_defaults(obj)
 
 

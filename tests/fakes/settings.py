@@ -10,7 +10,7 @@ from typing import Any
 
 from pydantic import BaseModel
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.config.spec import ClusterSpec
 from tests.fakes.typed_worlds import together
 
@@ -33,7 +33,7 @@ _COMPONENT = {
 }
 _QUOTA = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "ResourceQuotaConfiguration"}
 _ADDON = {
-    "description": render.load(render.template("addons/headlamp/addon.yaml")),
+    "description": yaml_text.load(templating.template("addons/headlamp/addon.yaml")),
     "objects": "{apiVersion: v1, kind: Namespace, metadata: {name: own}}",
 }
 _ETCD_PATCH = '[{"op": "add", "path": "/spec/containers/0/command/-", "value": "--log-level=warn"}]'

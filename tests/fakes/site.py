@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
 
-from kubeboot import render, timeouts
+from kubeboot import timeouts, yaml_text
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import cluster_access, endpoint_check
@@ -71,7 +71,7 @@ class _Machine(World):
         node["metadata"]["labels"] |= dict(
             pair.split("=") for pair in flags.get("node-labels", "").split(",") if pair
         )
-        taints = render.load(files[kubelet_service.NODE_CONFIG].data).get("registerWithTaints")
+        taints = yaml_text.load(files[kubelet_service.NODE_CONFIG].data).get("registerWithTaints")
         node["spec"] |= {"podCIDR": self._pod_cidr(), **({"taints": taints} if taints else {})}
         node["status"] = {
             "nodeInfo": {"machineID": name},

@@ -9,6 +9,7 @@ from typing import Any
 from unittest import mock
 
 from kubeboot import timeouts
+from kubeboot.actions.etcd import dedicated
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import artifact_source, cluster_access, endpoint_check
@@ -83,7 +84,7 @@ def type_etcd(
 ) -> EtcdMachineResult:
     """Run `kubeboot etcd init`, or `kubeboot etcd join` if an invitation is given."""
     members = FakeEtcd(member(1))
-    with _here(world, checked), mock.patch.object(etcd_member, "connect", lambda *given: members):
+    with _here(world, checked), mock.patch.object(dedicated, "connect", lambda *given: members):
         options = EtcdMachineOptions(read(text, layers.ETCD_MACHINE).spec, invited, **more)
         return etcd_member.set_up_member(options, lambda event: None)
 

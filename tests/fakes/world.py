@@ -19,7 +19,7 @@ from typing import Any
 
 from cryptography import x509
 
-from kubeboot import clocks, render
+from kubeboot import clocks, templating, yaml_text
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.load_balancer import haproxy
@@ -320,7 +320,7 @@ class World:
         own = flannel.subnet_env(self._pod_range(), self._pod_cidr(), mtu)
         if cni_config.PATH not in self.host.symlinks:
             saved = self.host.files.pop(cni_config.SAVED, None)
-            default = render.template("flannel/cni-conf.json").encode()
+            default = templating.template("flannel/cni-conf.json").encode()
             self._leave(cni_config.PATH, data=saved.data if saved else default)
         self._leave(cni_config.SUBNET_FILE, data=own.encode())
         self._leave("/var/lib/cni/networks/1")
@@ -377,14 +377,14 @@ def empty_database() -> bytes:
 @functools.cache
 def _is_pod(manifest: bytes) -> bool:
     try:
-        return bool(render.load_untrusted(manifest)["spec"]["containers"][0]["image"])
+        return bool(yaml_text.load_untrusted(manifest)["spec"]["containers"][0]["image"])
     except (ValueError, LookupError, TypeError):
         return False
 
 
 @functools.cache
 def _inputs(manifest: bytes) -> str:
-    return str(render.load(manifest)["metadata"].get("annotations", {}).get(INPUTS_ANNOTATION, ""))
+    return str(yaml_text.load(manifest)["metadata"].get("annotations", {}).get(INPUTS_ANNOTATION, ""))
 
 
 class _Answered(socket.socket):

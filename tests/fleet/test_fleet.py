@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.config.spec import (
     ApiServer,
@@ -160,7 +160,7 @@ def test_secret_encryption_is_kept_and_cannot_be_disabled() -> None:
 
 def test_a_kubelet_setting_reaches_every_machine() -> None:
     found = up.with_requested_spec(ClusterSpec(kubelet={"maxPods": 42}), facts())
-    assert render.load(found.kubelet_config)["maxPods"] == 42
+    assert yaml_text.load(found.kubelet_config)["maxPods"] == 42
 
 
 @pytest.mark.parametrize(
@@ -200,7 +200,7 @@ def config(authority: bytes = b"ca") -> Kubeconfig:
 
 
 def test_a_kubeconfig_is_merged_with_the_existing_entries() -> None:
-    there = render.load(encode(config()).replace(b"kubernetes", b"old"))
+    there = yaml_text.load(encode(config()).replace(b"kubernetes", b"old"))
     found = kubeconfig.with_context(there, config(), "lab", "x")
     assert [row["name"] for row in found["clusters"]] == ["old", "lab"]
     assert found["current-context"] == "lab" and found["contexts"][1]["context"]["user"] == "lab-admin"
@@ -235,7 +235,7 @@ def test_a_new_kubeconfig_is_accessible_only_to_its_owner(tmp_path: Path) -> Non
     source.write_bytes(encode(config()))
     assert kubeconfig.merge(MergeOptions(str(to), path=str(source), context="lab")) == "lab"
     assert stat.S_IMODE(to.stat().st_mode) == 0o600
-    assert render.load(to.read_bytes())["current-context"] == "lab"
+    assert yaml_text.load(to.read_bytes())["current-context"] == "lab"
 
 
 @pytest.mark.usefixtures("working_server")
@@ -246,7 +246,7 @@ def test_an_existing_kubeconfig_keeps_its_symlink_and_becomes_private(tmp_path: 
     real.chmod(0o644)
     to.symlink_to(real)
     kubeconfig.merge(MergeOptions(str(to), path=str(source), context="lab"))
-    assert to.is_symlink() and render.load(real.read_bytes())["current-context"] == "lab"
+    assert to.is_symlink() and yaml_text.load(real.read_bytes())["current-context"] == "lab"
     assert stat.S_IMODE(real.stat().st_mode) == 0o600
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.host import os_updates, packages, sshd
 from kubeboot.host.command import Result
 from tests.components.load_balancer.test_haproxy_backends_script import A, Machine
@@ -92,7 +92,7 @@ def test_a_service_with_a_replaced_file_needs_a_reboot(
 def test_a_node_reports_its_reboot_reasons_when_they_change(tmp_path: Path) -> None:
     machine, kubectl = Machine(tmp_path), tmp_path / "bin/kubectl"
     machine.servers(f"{A} {A}")
-    machine.script = render.template("os/report-reboot.sh.j2")
+    machine.script = templating.template("os/report-reboot.sh.j2")
     machine.settings = {"KUBEBOOT_BACKENDS_NODE": "w-1", "KUBEBOOT_BACKENDS_ROOT": str(tmp_path)}
     kubectl.write_text(
         f'#!/bin/sh\necho "$*" | grep -o "annotate.*" >>{tmp_path}/calls\nprintf "10.0.0.11 :6443"'

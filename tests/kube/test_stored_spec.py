@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config.spec import Artifacts, ClusterSpec, Hooks
 from kubeboot.kube.objects import cluster, configmaps
 
@@ -30,7 +30,7 @@ PLANTED = {
 
 @pytest.mark.parametrize("field", PLANTED)
 def test_a_field_that_is_never_stored_is_dropped(field: str) -> None:
-    assert cluster.parse_spec(render.dump({field: PLANTED[field]}), "a test").model_dump() == (
+    assert cluster.parse_spec(yaml_text.dump({field: PLANTED[field]}), "a test").model_dump() == (
         cluster.parse_spec("{}", "a test").model_dump()
     )
 
@@ -43,5 +43,5 @@ def test_all_fields_that_are_never_stored_are_planted() -> None:
 
 def test_the_stored_fields_of_artifacts_are_kept() -> None:
     artifacts = Artifacts(image_repository="registry.example", delivery="auto")
-    text = render.dump(configmaps.cluster_document(ClusterSpec(artifacts=artifacts), "192.0.2.1:6443"))
+    text = yaml_text.dump(configmaps.cluster_document(ClusterSpec(artifacts=artifacts), "192.0.2.1:6443"))
     assert cluster.parse_spec(text, "a test").artifacts.model_dump() == artifacts.model_dump()

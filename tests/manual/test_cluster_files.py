@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.config import addons, validate, workstation_paths
 from kubeboot.config.problems import FieldPath
 from tests.cli.support import run
@@ -44,7 +44,10 @@ def _files(at: FieldPath, data: Any) -> dict[str, str]:
     if at[0] == "addonTemplates":
         names = data.get("addons", {}).keys() - addons.shipped().keys() or {"own"}
         objects = "{apiVersion: v1, kind: Namespace, metadata: {name: own}}"
-        files = {addons.DESCRIPTION: render.template("addons/headlamp/addon.yaml"), addons.OBJECTS: objects}
+        files = {
+            addons.DESCRIPTION: templating.template("addons/headlamp/addon.yaml"),
+            addons.OBJECTS: objects,
+        }
         return {f"{name}/{file}": text for name in names for file, text in files.items()}
     if at[-1] == "directory":
         return {"etcd.yaml": "metadata: {labels: {team: a}}"}

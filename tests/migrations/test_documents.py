@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config import loader, new_cluster
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import ClusterSpec
@@ -42,7 +42,7 @@ def test_a_conversion_keeps_every_stored_value(stored: dict[str, Any]) -> None:
 def test_what_is_stored_today_needs_no_conversion(spec: ClusterSpec) -> None:
     document = configmaps.cluster_document(spec, "10.0.0.1:8443")
     assert documents.stored_settings(document) == document
-    read = cluster.parse_spec(render.dump(document), "the ConfigMap")
+    read = cluster.parse_spec(yaml_text.dump(document), "the ConfigMap")
     assert configmaps.cluster_document(read, "10.0.0.1:8443") == document
 
 

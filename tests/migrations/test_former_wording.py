@@ -6,7 +6,7 @@ import hashlib
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.migrations.former_wording import FORMER, canonical
 from tests.every import every
 from tests.fakes.typed import type_init
@@ -28,20 +28,20 @@ CHECKSUMS = {
 
 @every("name", CHECKSUMS)
 def test_only_the_wording_has_changed(name: str) -> None:
-    assert hashlib.sha256(canonical(render.read(name))).hexdigest()[:16] == CHECKSUMS[name]
+    assert hashlib.sha256(canonical(templating.read(name))).hexdigest()[:16] == CHECKSUMS[name]
 
 
 def test_every_entry_is_needed() -> None:
-    templates = "".join(map(render.read, CHECKSUMS))
+    templates = "".join(map(templating.read, CHECKSUMS))
     assert [current for current in FORMER if templates.count(current) != 1] == []
 
 
 @pytest.mark.sim
 def test_init_keeps_files_and_config_maps_with_the_former_wording(monkeypatch: pytest.MonkeyPatch) -> None:
-    world, current = World("cp-1"), render.template
+    world, current = World("cp-1"), templating.template
     with monkeypatch.context() as earlier:
         earlier.setattr(
-            render, "template", lambda name, **values: canonical(current(name, **values)).decode()
+            templating, "template", lambda name, **values: canonical(current(name, **values)).decode()
         )
         type_init(world)
     assert b"no server is everybody's first" in world.host.read("/etc/kubernetes/haproxy/haproxy.cfg")

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.network import firewall
 from kubeboot.config import existing_cluster, new_cluster
 from kubeboot.config.spec import ClusterSpec
@@ -83,7 +83,7 @@ def up(cluster: Cluster, flags: str = "") -> Report:
 
 
 def settings_of(cluster: Cluster) -> dict[str, Any]:
-    return dict(render.load(Path(cluster.centre.directory, "cluster.yaml").read_bytes()))
+    return dict(yaml_text.load(Path(cluster.centre.directory, "cluster.yaml").read_bytes()))
 
 
 def running(commit: str) -> Cluster:

@@ -7,7 +7,7 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
-from kubeboot import render
+from kubeboot import yaml_text
 from tests.fakes.datacentre.centre import DataCentre, KillPoint, Result
 from tests.model import sites
 from tests.model.commands import CLUSTER_FILES, CONTROL_PLANE, Command, Consent, Source, Way
@@ -92,7 +92,7 @@ def _prepare(centre: DataCentre, source: Source, settings: Mapping[str, object])
         case Way.FROM:
             return planes[0].address
         case Way.KUBECONFIG:
-            config = render.load(planes[0].content("/etc/kubernetes/admin.conf") or "clusters: []")
+            config = yaml_text.load(planes[0].content("/etc/kubernetes/admin.conf") or "clusters: []")
             for each in config["clusters"]:
                 each["cluster"]["server"] = f"https://{planes[0].address}:6443"
             return centre.write(f"{cluster.label}.kubeconfig", json.dumps(config))
@@ -100,8 +100,8 @@ def _prepare(centre: DataCentre, source: Source, settings: Mapping[str, object])
 
 def _edit_saved_file(centre: DataCentre, source: Source, settings: Mapping[str, object]) -> str:
     """Put the operator's copy in its place, with these machines and settings."""
-    document = render.load(source.cluster.saved_file)
+    document = yaml_text.load(source.cluster.saved_file)
     document.pop("kubernetesVersion", None)
     edits = json.loads(Path(centre.directory, centre.config(source.machines, **settings)).read_text())
     Path(centre.directory, source.cluster.label).mkdir(exist_ok=True)
-    return centre.write(f"{source.cluster.label}/cluster.yaml", render.dump(document | edits))
+    return centre.write(f"{source.cluster.label}/cluster.yaml", yaml_text.dump(document | edits))

@@ -6,7 +6,7 @@ import dataclasses
 import functools
 from pathlib import Path
 
-from kubeboot import render
+from kubeboot import yaml_text
 from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import DataCentre, Result, roles
 
@@ -140,7 +140,8 @@ def boot(centre: DataCentre, name: str, document: str) -> Result:
     """Do the work of the first-boot script, for which the data centre has no shell."""
     user_data = Path(centre.directory, f"user-data/{document}.yaml")
     files = {
-        Path(each["path"]).name: each["content"] for each in render.load(user_data.read_text())["write_files"]
+        Path(each["path"]).name: each["content"]
+        for each in yaml_text.load(user_data.read_text())["write_files"]
     }
     for file, content in files.items():
         centre.write(file, content)

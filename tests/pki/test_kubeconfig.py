@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.pki import addresses, kubeconfig
 from kubeboot.pki.kubeconfig import Kubeconfig
 from tests.fakes.pki import authority
@@ -72,10 +72,10 @@ def test_kubeadms_cluster_info_is_read() -> None:
 
 
 def test_the_current_context_is_used() -> None:
-    mine, other = (render.load(kubeconfig.encode(config)) for config in (ADMIN, KUBELET))
+    mine, other = (yaml_text.load(kubeconfig.encode(config)) for config in (ADMIN, KUBELET))
     both = {key: other[key] + mine[key] for key in ("clusters", "contexts", "users")}
     both["clusters"][0]["name"] = both["contexts"][0]["context"]["cluster"] = "elsewhere"
-    found = kubeconfig.decode(render.dump({"current-context": ADMIN.context, **both}))
+    found = kubeconfig.decode(yaml_text.dump({"current-context": ADMIN.context, **both}))
     assert found == ADMIN
 
 

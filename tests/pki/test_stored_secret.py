@@ -7,14 +7,14 @@ import base64
 import nacl.secret
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.credentials import shared_certs
 from kubeboot.pki import stored_secret
 
 
 def encrypted(configuration: bytes, name: str = "key1") -> bytes:
     """Return an encrypted value as API servers write it: a nonce followed by the secretbox ciphertext."""
-    (section,) = render.load(configuration)["resources"]
+    (section,) = yaml_text.load(configuration)["resources"]
     (key,) = section["providers"][0]["secretbox"]["keys"]
     box = nacl.secret.SecretBox(base64.b64decode(key["secret"]))
     return f"k8s:enc:secretbox:v1:{name}:".encode() + bytes(box.encrypt(b"k8s\0: a Secret"))

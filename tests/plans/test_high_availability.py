@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.node.leave import DeleteNode, MoveEndpoint
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.node import NodeSettings
@@ -36,7 +36,7 @@ CA = tls.authority().certificate
 
 def facts(endpoint: str) -> tuple[ClusterSpec, ClusterFacts]:
     spec = ClusterSpec(control_plane_endpoint=endpoint)
-    config = render.dump({"kind": "KubeletConfiguration"})
+    config = yaml_text.dump({"kind": "KubeletConfiguration"})
     return spec, ClusterFacts(CA, spec, config, OTHERS, "v1.37.3")
 
 

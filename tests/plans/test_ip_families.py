@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.components.load_balancer import haproxy, keepalived
@@ -52,7 +52,7 @@ def machine(spec: ClusterSpec, number: int, role: Role, **facts: Any) -> NodeSet
 def plans(spec: ClusterSpec) -> Mapping[str, Plan]:
     source, first = FakeSource(), machine(spec, 11, "control_plane")
     second, worker = machine(spec, 12, "control_plane"), machine(spec, 21, "worker")
-    kubelet = render.dump(kubelet_config.kubelet_config(spec))
+    kubelet = yaml_text.dump(kubelet_config.kubelet_config(spec))
     cluster = ClusterFacts(b"", spec, kubelet, ((first.address, 6443),), "v1.37.3")
     shared = dict.fromkeys(sealed.FILES.values(), b"x")
     return {
@@ -123,7 +123,7 @@ def test_a_workers_addresses_are_recorded_as_labels_for_its_serving_certificate(
 
 @pytest.mark.parametrize(("addresses", "ipv6"), [("192.0.2.1,fd00::1", "fd00::1"), ("192.0.2.1", "")])
 def test_flannel_gets_an_ipv6_address_only_if_the_node_reports_one(addresses: str, ipv6: str) -> None:
-    text = render.template("flannel/objects.yaml.j2", image="x", **flannel.values(DUAL_STACK))
+    text = templating.template("flannel/objects.yaml.j2", image="x", **flannel.values(DUAL_STACK))
     daemon_set = next(obj for obj in yaml.safe_load_all(text) if obj["kind"] == "DaemonSet")
     command = daemon_set["spec"]["template"]["spec"]["containers"][0]["command"]
     argv = [word.replace("exec /opt/bin/flanneld", "echo") for word in (*command, "--ip-masq")]
@@ -133,7 +133,7 @@ def test_flannel_gets_an_ipv6_address_only_if_the_node_reports_one(addresses: st
 
 def test_flannel_uses_the_nodes_own_ipv6_address() -> None:
     templates = {
-        family: render.template("flannel/objects.yaml.j2", image="x", **flannel.values(spec))
+        family: templating.template("flannel/objects.yaml.j2", image="x", **flannel.values(spec))
         for family, spec in FAMILIES.items()
     }
     assert {family for family, text in templates.items() if "--public-ipv6" in text} == {"dual stack"}
@@ -142,7 +142,7 @@ def test_flannel_uses_the_nodes_own_ipv6_address() -> None:
 
 def test_kube_proxy_listens_in_the_first_family() -> None:
     addresses = {
-        family: render.load(dict(kube_proxy.values(spec)["files"])["config.conf"])["healthzBindAddress"]  # type: ignore[call-overload]
+        family: yaml_text.load(dict(kube_proxy.values(spec)["files"])["config.conf"])["healthzBindAddress"]  # type: ignore[call-overload]
         for family, spec in FAMILIES.items()
     }
     assert addresses == {"IPv4": "0.0.0.0:10256", "dual stack": "0.0.0.0:10256", "IPv6": "[::]:10256"}

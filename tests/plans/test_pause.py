@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd.learner import MEMBERS
 from kubeboot.components.etcd.stacked_etcd import MANIFEST
@@ -90,7 +90,7 @@ def fail_after_etcd(etcd: FakeEtcd, database: bytes) -> tuple[str, str]:
         {"m-1": HostContext(target, Journal(host))},
         lambda event: None,
     )
-    manifest = render.load(host.read(PATH) or b"")
+    manifest = yaml_text.load(host.read(PATH) or b"")
     return manifest["spec"]["containers"][0]["image"], outcome.failures[0].message
 
 

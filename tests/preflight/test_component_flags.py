@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.preflight import component_flags, kubelet_settings
@@ -21,7 +21,7 @@ GATES = "featureGates: {SidecarContainers: true}\n"
 
 
 def spec(text: str) -> ClusterSpec:
-    return ClusterSpec.model_validate_json(json.dumps(render.load(text)))
+    return ClusterSpec.model_validate_json(json.dumps(yaml_text.load(text)))
 
 
 @pytest.mark.parametrize(

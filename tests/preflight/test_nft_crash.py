@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network.restricted_ports import UNIT
 from kubeboot.host import commands, iptables
 from kubeboot.host.command import NftCrashed, Result
@@ -96,7 +96,7 @@ def test_the_restorer_still_restarts_a_program_whose_table_is_gone(tmp_path: Pat
         early, late, kept = (start(shutil.copy("/bin/sleep", tmp_path / name), "60") for name in programs)
         (tmp_path / "systemctl").symlink_to("/bin/true")
         variables = (f"PATH={tmp_path}:{os.environ['PATH']}", "KUBEBOOT_RULES_PATIENCE=0")
-        script = render.read("kube-proxy/restore-packet-rules.sh")
+        script = templating.read("kube-proxy/restore-packet-rules.sh")
         writers = map(":".join, zip(programs, ("gone", "own", "kept"), strict=True))
         start("env", *variables, "sh", "-c", script, "sh", *writers)
         assert early.wait(20) == -signal.SIGTERM and late.poll() is None

@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Callable, Iterator
 from urllib.parse import urlsplit
 
-from kubeboot import clocks, errors, render, unknown
+from kubeboot import clocks, errors, unknown, yaml_text
 from kubeboot.actions.access import signing
 from kubeboot.components.cluster import grant_limits
 from kubeboot.components.rotation import rotation_steps
@@ -172,11 +172,11 @@ def issue(api: Client, draft: Draft, warn: Warn) -> tuple[Grant, Secret[str]]:
     )
     if cause := _early_expiry(config, draft.ttl):
         warn(f"the kubeconfig expires earlier than --ttl asks, because {cause}")
-    document = render.load(kubeconfig.encode(config))
+    document = yaml_text.load(kubeconfig.encode(config))
     if draft.grant.namespace:
         document["contexts"][0]["context"]["namespace"] = draft.grant.namespace
     _limit(api, draft)
-    return personal_access.create(api, draft.grant, certificate), Secret(render.dump(document))
+    return personal_access.create(api, draft.grant, certificate), Secret(yaml_text.dump(document))
 
 
 def _tested(config: Kubeconfig, warn: Warn) -> Kubeconfig:

@@ -13,7 +13,7 @@ import functools
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, templating
 from kubeboot.actions.charts import (
     chart_checksums,
     chart_conditions,
@@ -138,7 +138,7 @@ class _Writer:
         constant = {key: obj for key, obj in self._marked.items() if key not in variable}
         options = {option.name: values.get(option.path, option.default) for option in self._options}
         try:
-            text = render.untrusted_template("".join(variable.values()), options=options)
+            text = templating.untrusted_template("".join(variable.values()), options=options)
             made = {ObjectKey.of(obj): obj for obj in kubernetes_yaml.load_all(text, compatible=True)}
         except (ValueError, KeyError, TypeError):
             raise NotAnOption("the lines that depend on this value do not form valid objects") from None

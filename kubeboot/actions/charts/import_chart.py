@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render, user_files
+from kubeboot import errors, user_files, yaml_text
 from kubeboot.actions.charts import (
     chart_options,
     chart_sources,
@@ -217,7 +217,7 @@ def _to_addon(name: str, title: str, template: Template, renderings: Renderings)
 
 def _save(addon: Addon, directory: Path, *, is_secret: bool, dry_run: bool) -> None:
     """Write the files. A file with secret values is never readable by others, even while it is written."""
-    description = render.dump_without_blocks(addon.own.description if addon.own else {})
+    description = yaml_text.dump_without_blocks(addon.own.description if addon.own else {})
     has_secret_default = any(each.secret and each.default for each in addon.description.options.values())
     files = ((OBJECTS, addon.template, is_secret), (DESCRIPTION, description, has_secret_default))
     modes = {True: user_files.SECRET, False: 0o644}

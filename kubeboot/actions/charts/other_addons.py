@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import yaml
 
-from kubeboot import errors, installation, render, user_files
+from kubeboot import errors, installation, user_files, yaml_text
 from kubeboot.components.optional_addons import objects
 from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_kinds
 from kubeboot.config import addons, plain_addons
@@ -72,6 +72,6 @@ class OtherAddons:
 def _read(directory: Path) -> Addon:
     if not any((directory / name).exists() for name in (DESCRIPTION, OBJECTS)):
         return addons.parse(directory.name, plain_addons.read(directory)[0])
-    description = render.load_untrusted(user_files.read_text(directory / DESCRIPTION, render.MAX_BYTES))
+    description = yaml_text.load_untrusted(user_files.read_text(directory / DESCRIPTION, yaml_text.MAX_BYTES))
     text = user_files.read_text(directory / OBJECTS, addons.MAX_TEMPLATE_BYTES)
     return addons.parse(directory.name, AddonTemplate(description=description, objects=text))

@@ -25,7 +25,7 @@ from kubeboot.config import cilium
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.records.addon_records import ObjectKey
 from kubeboot.pki import pem
-from kubeboot.render import to_base64
+from kubeboot.yaml_text import to_base64
 
 RENEWAL = datetime.timedelta(days=addon_certificates.WARNING_DAYS)
 AUTHORITY = ObjectKey("v1", "Secret", "cilium-ca", cilium.NAMESPACE)

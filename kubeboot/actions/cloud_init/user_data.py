@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, templating, yaml_text
 from kubeboot.actions.cloud_init.credentials import Credentials
 from kubeboot.components.network import metadata_block
 from kubeboot.components.node import first_boot
@@ -64,9 +64,9 @@ def documents(request: Request, credentials: Credentials) -> dict[str, str]:
     """Return the user data by file name. Raise ConfigInvalid if a document is too large."""
     spec, server = request.spec, join_endpoint(request.spec)
     settings = _init_settings(spec)
-    joining = {"token": credentials.token, "cluster.yaml": render.dump(_join_settings(settings))}
+    joining = {"token": credentials.token, "cluster.yaml": yaml_text.dump(_join_settings(settings))}
     control_plane = {**joining, "certificate-key": credentials.certificate_key}
-    first = {**control_plane, "cluster.yaml": render.dump(settings), **_ca_files(request, credentials)}
+    first = {**control_plane, "cluster.yaml": yaml_text.dump(settings), **_ca_files(request, credentials)}
     pin = ("--discovery-token-ca-cert-hash", credentials.ca_hash)
     key = ("--certificate-key-file", "certificate-key")
     hours, seconds = divmod(math.ceil(request.token_ttl.total_seconds()), 3600)
@@ -123,7 +123,7 @@ def _join_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
 def _cloud_config(request: Request, arguments: Sequence[str], files: Mapping[str, str]) -> str:
     common = ("--token-file", "token", "--config", "cluster.yaml", *request.common_flags)
     host, port = addresses.split(join_endpoint(request.spec), endpoint.default_port(request.spec))
-    script = render.template(
+    script = templating.template(
         "first-boot/run.sh.j2",
         command=shlex.join(("kubeboot", *arguments, *common)),
         download=request.download,
@@ -136,7 +136,7 @@ def _cloud_config(request: Request, arguments: Sequence[str], files: Mapping[str
         host=host,
         port=port,
     )
-    unit = render.template(f"first-boot/{first_boot.UNIT}.j2", directory=first_boot.DIRECTORY)
+    unit = templating.template(f"first-boot/{first_boot.UNIT}.j2", directory=first_boot.DIRECTORY)
     private = [
         {"path": f"{first_boot.DIRECTORY}/{name}", "permissions": "0600", "content": content}
         for name, content in {"run.sh": script, **files}.items()
@@ -154,7 +154,7 @@ def _cloud_config(request: Request, arguments: Sequence[str], files: Mapping[str
         # cloud-init never retries a command, and copies its output to the console.
         "runcmd": [*blocking, f"systemctl enable --now --no-block {first_boot.UNIT}"],
     }
-    return f"#cloud-config\n{render.dump(document)}"
+    return f"#cloud-config\n{yaml_text.dump(document)}"
 
 
 def _within_limit(name: str, text: str) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 
 from kubeboot.actions.doctor import cluster_checks, control_plane, drift, stale_inputs
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
-from kubeboot.actions.etcd import member
+from kubeboot.actions.etcd import dedicated
 from kubeboot.actions.machine import artifact_source
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
@@ -64,8 +64,8 @@ def examine(local_spec: ClusterSpec, access: MachineAccess) -> tuple[Finding, ..
 
 def _read_machine(local_spec: ClusterSpec, access: MachineAccess) -> _Machine:
     host = access.host
-    facts, signer = host.facts(), member.read_authority(host)
-    spec, node = member.resolve_settings(
+    facts, signer = host.facts(), dedicated.read_authority(host)
+    spec, node = dedicated.resolve_settings(
         local_spec, host, facts, None, peers=etcd_machine.initial_peers(host)
     )
     runs = [
@@ -120,7 +120,7 @@ def _drift(machine: _Machine) -> Iterable[Finding]:
         else:
             source = artifact_source.select(spec, machine.facts.arch, lambda event: None, dry=True)
         plan = etcd_plans.plan(spec, node, source, machine.invited)
-        return plan, ClusterAccess(etcd=member.connect(host, member.read_authority(host), host.dial))
+        return plan, ClusterAccess(etcd=dedicated.connect(host, dedicated.read_authority(host), host.dial))
 
     return drift.by_plan(make_plan, node.name, host, NoApi(), machine.rerun_command)
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.machine import cluster_access
 from kubeboot.config import yaml_mistakes
 from kubeboot.kube.clients import client, kubeconfig
@@ -148,7 +148,7 @@ def load(*paths: str, context: str | None = None) -> UserKubeconfig:
     for path in paths:
         data = cluster_access.read_file(path)
         try:
-            document = render.load_untrusted(data) or {}
+            document = yaml_text.load_untrusted(data) or {}
             context = context or document.get("current-context")
             for kind, rows in entries.items():
                 for row in document.get(f"{kind}s") or ():

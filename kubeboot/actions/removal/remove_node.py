@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from kubeboot import errors, retries
-from kubeboot.actions.etcd import member
+from kubeboot.actions.etcd import dedicated
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import NodeRemoveOptions, NodeRemoveResult
@@ -82,7 +82,7 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
     is_repair = options.force or (removed.exists and turn is None)
     if outcome.changed:
         kubeboot_version.record(api)
-    voters = member.warn_if_even(etcd, emit) if cluster.stacked else 0
+    voters = dedicated.warn_if_even(etcd, emit) if cluster.stacked else 0
     _warn_of_endpoint(removed, api, emit)
     if lost:
         emit(Notice("warning", describe_stranded(removed.name, lost)))

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import errors, malformed, render
+from kubeboot import errors, malformed, yaml_text
 from kubeboot.actions.machine.membership import Member
 from kubeboot.components.cluster import cluster_description, foreign_cluster
 from kubeboot.components.control_plane import static_pod
@@ -163,7 +163,7 @@ def _profile(api_server: Mapping[str, str]) -> str:
 def read_fields(data: bytes | None) -> Mapping[str, Any]:
     """Parse a YAML document. The result is empty if the file is missing or damaged."""
     try:
-        return dict(render.load_untrusted(data or b"") or {})
+        return dict(yaml_text.load_untrusted(data or b"") or {})
     except (ValueError, TypeError):
         return {}
 

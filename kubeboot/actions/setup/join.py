@@ -123,9 +123,9 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     advice = ": join one more control plane"
     voters = 0
     if machine.runs_etcd:
-        from kubeboot.actions.etcd import member as etcd_member  # slow, and Python 3.11 has no lazy imports
+        from kubeboot.actions.etcd import dedicated  # slow, and Python 3.11 has no lazy imports
 
-        voters = etcd_member.warn_if_even(access.etcd, emit, advice)
+        voters = dedicated.warn_if_even(access.etcd, emit, advice)
     has_node = options.role != "load_balancer"
     return JoinResult(
         outcome.changed,

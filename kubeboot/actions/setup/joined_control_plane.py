@@ -5,7 +5,7 @@ It needs no token and no ConfigMap, so it can restore them when the first contro
 
 from __future__ import annotations
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.artifacts.api import Source
@@ -69,6 +69,6 @@ def _cluster_facts(
             reason="KB_MEMBER",
         )
     servers = cluster.control_planes(api) if api else tuple(haproxy.read_api_servers(host))
-    kubelet = render.dump(config.kubelet_config(spec))
+    kubelet = yaml_text.dump(config.kubelet_config(spec))
     facts = cluster.ClusterFacts(authority, spec, kubelet, servers, spec.kubernetes_version)
     return cluster.with_unavailable(facts, nodes)

@@ -1,4 +1,4 @@
-"""`kubeboot preflight` on this machine, and how the other commands use its checks."""
+"""Runs the preflight checks for a command that is about to change a machine."""
 
 from __future__ import annotations
 
@@ -8,10 +8,9 @@ import os
 from collections.abc import Iterable, Sequence
 
 from kubeboot import errors, read_only
-from kubeboot.actions.machine import membership
 from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.actions.options import PackageOffer, RunOptions
-from kubeboot.actions.setup import endpoint_network, member_settings, packages
+from kubeboot.actions.setup import packages
 from kubeboot.components.cluster import cluster_description, foreign_cluster
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.config.node import NodeSettings, Role
@@ -21,13 +20,12 @@ from kubeboot.engine.step import Step
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.batch_reads import BatchedView
-from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.host.local import LocalHost
 from kubeboot.host.model import Facts
 from kubeboot.kube.clients.api import ApiView, if_permitted
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.kube.records import addon_records
-from kubeboot.plans import node_settings
 from kubeboot.preflight import addon_addresses, checks
 from kubeboot.preflight.model import Check, ClusterToJoin, Finding, PreflightContext
 from kubeboot.steps.packages import InstallPackages, Requirement
@@ -38,10 +36,10 @@ _NO_IP = "FileExisting-ip"
 
 def run_checks(context: PreflightContext, ignored: frozenset[str]) -> tuple[Finding, ...]:
     """Run every preflight check on a machine. Its journal shows whether kubeboot has set it up before."""
-    return _run(context, checks.CHECKS, ignored)
+    return run_selected(context, checks.CHECKS, ignored)
 
 
-def _run(
+def run_selected(
     context: PreflightContext, selected: Sequence[Check], ignored: frozenset[str]
 ) -> tuple[Finding, ...]:
     return checks.run_checks(dataclasses.replace(context, is_managed=_is_managed(context)), selected, ignored)
@@ -100,7 +98,7 @@ def lacks_ip(facts: Facts) -> bool:
     return not facts.nics and not facts.default_source and "ip" not in facts.commands
 
 
-def _without_address(spec: ClusterSpec, role: Role, facts: Facts, host: HostView) -> PreflightContext:
+def without_address(spec: ClusterSpec, role: Role, facts: Facts, host: HostView) -> PreflightContext:
     return PreflightContext(
         spec, NodeSettings(spec.node.name or facts.hostname.lower(), "", role), facts, host
     )
@@ -122,8 +120,8 @@ def check_without_ip(
 
     Raise PreflightFailed if that step may not or cannot run: even a dry run needs `ip` to build a plan.
     """
-    context = _without_address(spec, role, facts, host)
-    findings = _run(context, checks.CHECKS_WITHOUT_ADDRESS, ignored)
+    context = without_address(spec, role, facts, host)
+    findings = run_selected(context, checks.CHECKS_WITHOUT_ADDRESS, ignored)
     installation = packages.plan_installation(context, findings, ignored - {_NO_IP, _NO_IP.lower()})
     may_install = may_install or installation.is_accepted(offer)
     if may_install and installation.step is not None and not installation.is_blocked:
@@ -205,24 +203,3 @@ def raise_for_findings(
             emit(kind(level, f"{finding.name}: {finding.message}; {finding.hint}", finding.host))
     if not dry:
         checks.raise_for_errors(all_findings, installed=installed)
-
-
-def run_preflight(spec: ClusterSpec, ignored: frozenset[str]) -> tuple[tuple[Finding, ...], int]:
-    """Run `kubeboot preflight`, and return the findings and the number of checks."""
-    host = LocalView()
-    facts = host.facts()
-    if lacks_ip(facts):
-        selected = checks.CHECKS_WITHOUT_ADDRESS
-        return _run(_without_address(spec, "control_plane", facts, host), selected, ignored), len(selected)
-    member = membership.find(host) if facts.uid == 0 and foreign_cluster.was_set_up(host) else None
-    if member is None:
-        address = endpoint_network.find_address(spec, host, facts)
-        node, selected = node_settings.derive(spec, facts, "control_plane", address), checks.CHECKS
-    else:
-        stored = member_settings.read_stored(host, member)
-        resolved, node = member_settings.resolve(spec, stored, member, host, facts)
-        # The stored setting would hide a firewall that has been closed again since it was opened.
-        spec = resolved.model_copy(update={"open_firewall": spec.open_firewall})
-        selected = checks.CHECKS if stored else checks.CHECKS_WITHOUT_SETTINGS
-    context = PreflightContext(spec, node, facts, host, environ=os.environ, is_diagnosis=True)
-    return _run(context, selected, ignored), len(selected)

@@ -17,7 +17,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot import malformed, render, unknown
+from kubeboot import malformed, unknown, yaml_text
 from kubeboot.actions.support import declared_secrets, private_settings
 from kubeboot.actions.support.secret_values import hide_values
 from kubeboot.components.cluster import cluster_description
@@ -182,7 +182,7 @@ def _cluster_documents(text: str) -> Iterator[Mapping[str, Any]]:
     """Yield the documents of a text. kubeadm's are converted, so that their public fields are known."""
     for document in _parsed(text) or ():
         if isinstance(document, Mapping) and ".k8s.io/" in str(document.get("apiVersion")):
-            read = loader.reader(io.BytesIO(render.dump(document).encode()))
+            read = loader.reader(io.BytesIO(yaml_text.dump(document).encode()))
             yield from (data for _, data in loader.read_each(["-"], read))
         elif isinstance(document, Mapping):
             yield document
@@ -202,8 +202,8 @@ def _read(host: HostView, path: str) -> str:
 
 def _parsed(text: str) -> Any:  # noqa: ANN401
     try:
-        render.check_size(text)
-        return render.load_all(text)
+        yaml_text.check_size(text)
+        return yaml_text.load_all(text)
     except (yaml.YAMLError, *malformed.SYMPTOMS):
         return None
 

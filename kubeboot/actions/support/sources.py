@@ -16,7 +16,7 @@ from typing import Any
 import yaml
 
 import kubeboot
-from kubeboot import log, malformed, render
+from kubeboot import log, malformed, yaml_text
 from kubeboot.actions.status import status
 from kubeboot.actions.support import private_settings, redact
 from kubeboot.components.network import providers
@@ -98,13 +98,13 @@ def yaml_files(context: SupportContext) -> Iterator[Part]:
 def _without_secrets(host: HostView, path: str, data: bytes) -> str:
     try:
         if path.endswith(".toml"):
-            return render.dump(redact.without_secrets(malformed.load_toml(data.decode())))
-        render.check_size(data)
-        documents = render.load_all(data)
+            return yaml_text.dump(redact.without_secrets(malformed.load_toml(data.decode())))
+        yaml_text.check_size(data)
+        documents = yaml_text.load_all(data)
     except (yaml.YAMLError, *malformed.SYMPTOMS):
         return "(left out: it is not valid, so secrets cannot be removed from it)\n"
     cleaned = (redact.clean_document(host, path, document) for document in documents)
-    return render.dump_all([document for document in cleaned if isinstance(document, dict)])
+    return yaml_text.dump_all([document for document in cleaned if isinstance(document, dict)])
 
 
 def toml_files(context: SupportContext) -> Iterator[Part]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Literal
 
-from kubeboot import render, timeouts
+from kubeboot import templating, timeouts, yaml_text
 from kubeboot.actions.verify.survey import GATEWAY, GATEWAY_API, GATEWAY_NAMESPACE, Perl
 from kubeboot.kube.clients.api import Object
 
@@ -32,7 +32,7 @@ def _object(api_version: str, kind: str, name: str, **fields: object) -> Object:
 
 def pod_inputs() -> tuple[Object, ...]:
     """Return what the pods need. With their own ServiceAccount, they do not wait for the default one."""
-    script = {"probe.pl": render.read("verify/probe.pl")}
+    script = {"probe.pl": templating.read("verify/probe.pl")}
     return _object("v1", "ServiceAccount", "probe"), _object("v1", "ConfigMap", "probe", data=script)
 
 
@@ -42,7 +42,9 @@ def pod_variants(name: str, role: Role, perl: Perl, nodes: Sequence[str]) -> Ite
     values = {"pod": name, "role": role, "perl": perl, "nodes": nodes, "command": (*PROGRAM, *task)}
     lifetime = round(timeouts.extended(_LIFETIME))
     for each in _RESOURCES:
-        yield render.load(render.template("verify/pod.yaml.j2", lifetime=lifetime, resources=each, **values))
+        yield yaml_text.load(
+            templating.template("verify/pod.yaml.j2", lifetime=lifetime, resources=each, **values)
+        )
 
 
 def _service(name: str, protocols: Sequence[str], **fields: object) -> Object:

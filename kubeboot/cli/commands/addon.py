@@ -127,13 +127,13 @@ def _print_objects(ctx: click.Context, name: str) -> int:
 
 
 def _print_values(ctx: click.Context, name: str) -> int:
-    from kubeboot import render
+    from kubeboot import yaml_text
     from kubeboot.actions.cilium import helm_values
 
     rendering = _read_cluster(ctx, "values", lambda api: helm_values.read(name, api))
     data = {"name": name, "version": rendering.version, "values": rendering.values}
     head = f"# For version {rendering.version} of the chart."
-    text = printable.lines(head, *render.dump(rendering.values).splitlines())
+    text = printable.lines(head, *yaml_text.dump(rendering.values).splitlines())
     current_runtime(ctx).console.prepare_for_secret()
     command_output.print_output(current_runtime(ctx), "AddonValues", data, lambda: text)
     return 0
@@ -292,14 +292,14 @@ def _read_options(
 
 
 def _parse_value(text: str) -> tuple[str, Any]:
-    from kubeboot import render
+    from kubeboot import yaml_text
     from kubeboot.config import url_credentials
 
     name, equals, value = text.partition("=")
     try:
         if not (name and equals):
             raise ValueError("expected the form OPTION=VALUE")
-        parsed = render.load_untrusted(value)
+        parsed = yaml_text.load_untrusted(value)
     except ValueError as error:
         is_secret = url_credentials.are_in(value) or url_credentials.are_in(text)
         raise errors.UsageProblem(

@@ -90,7 +90,7 @@ def _plan_data(found: AdoptionPlan) -> dict[str, Any]:
 
 def _plan_text(found: AdoptionPlan) -> str:
     """Format the plan as a Cluster file, with everything except the configuration in comments."""
-    from kubeboot import render
+    from kubeboot import yaml_text
 
     lines = [
         "`kubeboot adopt` will run these stages in order:"
@@ -110,7 +110,7 @@ def _plan_text(found: AdoptionPlan) -> str:
         lines += ["", "`kubeboot adopt` would refuse to run: fix the errors above first"]
     lines += ["", "the cluster's settings that differ from kubeboot's defaults:"]
     comments = (f"# {line}".rstrip() for line in lines)
-    return printable.lines(*comments, printable.Lines(render.dump(found.configuration).rstrip()))
+    return printable.lines(*comments, printable.Lines(yaml_text.dump(found.configuration).rstrip()))
 
 
 def _change_lines(changes: Iterable[Change]) -> Iterator[str]:

@@ -126,10 +126,10 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
 
 
 def _print_document(runtime: Runtime, document: dict[str, Any]) -> None:
-    from kubeboot import render
+    from kubeboot import yaml_text
 
     runtime.console.print_verbatim(
-        json.dumps(document, indent=2) if runtime.settings.json else render.dump(document)
+        json.dumps(document, indent=2) if runtime.settings.json else yaml_text.dump(document)
     )
 
 

@@ -32,7 +32,7 @@ _EXIT_CODE = 3
 @click.pass_context
 def preflight(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print all findings. The exit code is 3 if any of them is an error."""
-    from kubeboot.actions.setup.preflight import run_preflight
+    from kubeboot.actions.setup.check_machine import run_preflight
     from kubeboot.cli.output import results
 
     loaded = config_flags.load_config(ctx, params["config"])

@@ -38,13 +38,11 @@ def support(
     runtime = command_output.open_log(ctx, dry_run=dry_run)
     selection, time = Selection(ctx), datetime.datetime.now(datetime.UTC)
     if machines := selection.machines():
-        from kubeboot.fleet import doctor as fleet_doctor
+        from kubeboot.fleet.support import collect_parts
 
         path = file or archive.default_file_name("cluster", time)
         archive.save("cluster", ({}, []), time, path, dry_run=True)  # refuse the path before the slow part
-        packed = archive.save(
-            "cluster", fleet_doctor.collect_parts(*machines, time, limit), time, path, dry_run=dry_run
-        )
+        packed = archive.save("cluster", collect_parts(*machines, time, limit), time, path, dry_run=dry_run)
     else:  # this may also be a new machine that failed preflight
         system.require_linux(
             "no cluster was found, and a local support archive needs Linux",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod, Volume
 from kubeboot.components.etcd import external_etcd, member_wait
@@ -55,7 +55,7 @@ _OWN_FLAGS = (
 def storage_flags(original: ClusterSpec) -> control_plane_pods.Flags:
     """Return the flags that a drill takes from the original API servers, including those from patches."""
     pod = control_plane_pods.api_server_pod(original, NodeSettings("drill", ADDRESS, "control_plane"), "")
-    manifest = render.load(static_pod.with_patches(pod, original).render(""))
+    manifest = yaml_text.load(static_pod.with_patches(pod, original).render(""))
     container = next(each for each in manifest["spec"]["containers"] if each["name"] == NAME)
     flags = static_pod.parse_flags((*container["command"], *container.get("args", ())))
     return tuple((name, value) for name, value in flags if name in _STORAGE_FLAGS)
@@ -63,7 +63,7 @@ def storage_flags(original: ClusterSpec) -> control_plane_pods.Flags:
 
 def kms_sockets(encryption: bytes) -> tuple[str, ...]:
     """Return the socket files of the KMS plugins in an EncryptionConfiguration."""
-    sections = (render.load(encryption) or {}).get("resources", ())
+    sections = (yaml_text.load(encryption) or {}).get("resources", ())
     plugins = (each["kms"] for section in sections for each in section["providers"] if each.get("kms"))
     paths = (plugin["endpoint"].removeprefix("unix://") for plugin in plugins)
     return tuple(dict.fromkeys(path for path in paths if not path.startswith("/@")))
@@ -128,7 +128,7 @@ def _egress() -> bytes:
         "kind": "EgressSelectorConfiguration",
         "egressSelections": [selection("cluster"), selection("controlplane")],
     }
-    return render.dump(config).encode()
+    return yaml_text.dump(config).encode()
 
 
 def _file(node: NodeSettings, name: str, title: str, path: str, data: bytes) -> files.EnsureFile:

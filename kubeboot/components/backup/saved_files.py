@@ -7,7 +7,7 @@ import posixpath
 from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.backup.archive import MAX_FILE_BYTES, SavedFile
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane import signing_certificate
@@ -105,7 +105,7 @@ def static_pods(saved: Mapping[str, SavedFile]) -> dict[str, str]:
 def _pod_name(manifest: bytes) -> str:
     """Return the name of a user-managed pod. With kubeadm, that includes haproxy and keepalived."""
     try:
-        name = str(render.load_untrusted(manifest)["metadata"]["name"])
+        name = str(yaml_text.load_untrusted(manifest)["metadata"]["name"])
     except (ValueError, LookupError, TypeError):
         return ""
     return "" if name in own_address.SECTIONS or INPUTS_ANNOTATION.encode() in manifest else name

@@ -10,7 +10,7 @@ import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane.control_plane_pods import READY, SCHEDULER
@@ -71,7 +71,7 @@ class Addon:
 
     def objects(self, spec: ClusterSpec, image: str) -> tuple[Object, ...]:
         """Return the addon's objects with the user's patches applied."""
-        objects = render.load_all(render.template(self.template, image=image, **self.values(spec)))
+        objects = yaml_text.load_all(templating.template(self.template, image=image, **self.values(spec)))
         variables = memory.node_variables(spec) if self.is_go else ()
         return tuple(
             user_patches.apply(obj, user_patches.for_target(spec, f"{self.image}{obj['kind'].lower()}"))

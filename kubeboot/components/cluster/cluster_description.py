@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.cluster import settings_copy
 from kubeboot.components.control_plane.static_pod import RUNS
 from kubeboot.config.node import NodeSettings
@@ -37,4 +37,4 @@ def read_description(view: HostView) -> ClusterSpec | None:
 
 
 def _dump(spec: ClusterSpec, control_plane: str = "") -> bytes:
-    return render.dump(configmaps.cluster_document(spec, control_plane)).encode()
+    return yaml_text.dump(configmaps.cluster_document(spec, control_plane)).encode()

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.credentials import admin_group
 from kubeboot.components.credentials.certificates import CA
 from kubeboot.components.kubelet import search_domains
@@ -111,7 +111,7 @@ def steps(
     kubeadm, kubelet, own = (
         _object_step(obj, (*requires, *proven, *before_settings)) for obj in settings_objects
     )
-    pools = render.dump(stored_pools.document(spec.pools)) if spec.pools else None
+    pools = yaml_text.dump(stored_pools.document(spec.pools)) if spec.pools else None
     has_balancers = spec.load_balancer.mode == "machines"
     balancers = (load_balancers.CONFIG_MAP, *rbac.load_balancer_objects()) if has_balancers else ()
     return (

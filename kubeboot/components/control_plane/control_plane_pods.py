@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import default_rbac
 from kubeboot.components.control_plane import (
@@ -309,7 +309,7 @@ def _file(node: NodeSettings, name: str, title: str, path: str, data: Mapping[st
         on=node.name,
         requires=frozenset({"trees/"}),
         path=path,
-        data=render.dump(data).encode(),
+        data=yaml_text.dump(data).encode(),
         mode=0o600,
         reader=PodReader(f"{MANIFEST_DIR}/kube-apiserver.yaml"),
         configures=RUNS,

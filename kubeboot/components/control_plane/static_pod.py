@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.config import own_address
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import Argument, ClusterSpec, Component, HostPathMount, Patch
@@ -110,7 +110,7 @@ class StaticPod:
         """Return the manifest. `present` lists the paths of the optional volumes that exist."""
         existing_paths = frozenset(present)
         volumes = tuple(v for v in self.volumes if not v.optional or v.path in existing_paths)
-        text = render.template(
+        text = templating.template(
             "static-pods/pod.yaml.j2",
             pod=self,
             volumes=volumes,
@@ -118,11 +118,13 @@ class StaticPod:
             command=literal_words(self.command, [name for name, _ in self.variables]),
             variables=escape_variables(self.variables),
         )
-        return render.dump(user_patches.apply(render.load(text), self.patches)) if self.patches else text
+        return (
+            yaml_text.dump(user_patches.apply(yaml_text.load(text), self.patches)) if self.patches else text
+        )
 
     def patched_command(self) -> tuple[str, ...]:
         """Return the container's command with the user's patches applied."""
-        manifest = render.load(self.render("", tuple(volume.path for volume in self.volumes)))
+        manifest = yaml_text.load(self.render("", tuple(volume.path for volume in self.volumes)))
         return tuple(str(word) for word in manifest["spec"]["containers"][0]["command"])
 
 
@@ -130,7 +132,7 @@ class StaticPod:
 def read_container(manifest: bytes | None) -> Mapping[str, Any]:
     """Return the container in a manifest, or an empty mapping if the manifest is missing or damaged."""
     try:
-        pod = render.load_untrusted(manifest or b"")
+        pod = yaml_text.load_untrusted(manifest or b"")
         container = pod["spec"]["containers"][0]
         return container if container["command"] else {}
     except (ValueError, LookupError, TypeError, AttributeError):

@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane import control_plane_pods, serving_certificate, static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
@@ -99,7 +99,7 @@ def find_edits(pod: StaticPod, host: HostView) -> Edits | None:
         return None
     pod, previous = (serving_certificate.as_in(current, each) for each in (pod, previous))
     try:
-        new, old = (_compare(each, host, render.load_untrusted(text)) for each in (pod, previous))
+        new, old = (_compare(each, host, yaml_text.load_untrusted(text)) for each in (pod, previous))
     except (ValueError, KeyError, IndexError, TypeError, AttributeError):
         return None  # damaged: the kubelet does not run it either
     patched = _patched_flags(pod) | _patched_flags(previous)
@@ -140,7 +140,7 @@ def _previous_pod(pod: StaticPod, host: HostView) -> StaticPod:
 
 def _compare(pod: StaticPod, host: HostView, found: Mapping[str, Any]) -> Edits:
     present = tuple(volume.path for volume in pod.volumes if volume.optional and host.stat(volume.path))
-    wanted = render.load_untrusted(pod.render("", present))
+    wanted = yaml_text.load_untrusted(pod.render("", present))
     flags, wanted_flags = (
         static_pod.read_flags(manifest["spec"]["containers"][0]) for manifest in (found, wanted)
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import worker_names
 from kubeboot.config.node import NodeSettings
@@ -45,7 +45,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     )
     return _APPROVER.daemon_steps(
         node.name,
-        render.read("approver/watch.sh"),
+        templating.read("approver/watch.sh"),
         {"settings": settings},
         inputs=(value for _, value in settings),
         helpers=[
@@ -53,7 +53,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
                 f"approver/{name.partition('.')[0]}",
                 f"approver-{name}",
                 purpose,
-                render.read(f"approver/{name}"),
+                templating.read(f"approver/{name}"),
             )
             for name, purpose in _HELPERS.items()
             if name != "spread-dns.sh" or spec.dns.managed

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step, View
@@ -44,7 +44,7 @@ class EnsureExpiryScript(files.EnsureFile):
 
 def script() -> str:
     """Return the renewal script, which is the same on all machines."""
-    return render.template("certificates/renew.sh.j2", is_held=lock_files.IS_HELD)
+    return templating.template("certificates/renew.sh.j2", is_held=lock_files.IS_HELD)
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
@@ -56,7 +56,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         on=node.name,
         requires=frozenset({"trees/"}),
         path=_EXPIRY_SCRIPT,
-        data=render.read("certificates/expiry.sh").encode(),
+        data=templating.read("certificates/expiry.sh").encode(),
         mode=0o755,
     )
     values = {

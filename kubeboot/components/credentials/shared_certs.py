@@ -7,7 +7,7 @@ import functools
 import secrets
 from collections.abc import Mapping, Sequence
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.credentials import certificates
 from kubeboot.components.credentials.certificates import PairFiles, can_read
 from kubeboot.components.etcd import local_member
@@ -213,7 +213,7 @@ def new_encryption_config(name: str = "key1", resources: Sequence[str] = ("secre
         "kind": "EncryptionConfiguration",
         "resources": [{"resources": [*resources], "providers": providers}],
     }
-    return render.dump(document).encode()
+    return yaml_text.dump(document).encode()
 
 
 def encryption_steps(

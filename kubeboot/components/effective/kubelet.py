@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any
 
-from kubeboot import malformed, render
+from kubeboot import malformed, templating, yaml_text
 from kubeboot.components.effective.services import read_service
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import kubelet_config
@@ -139,7 +139,9 @@ def read_planned(host: HostView, version: str, planned: Mapping[str, bytes] = _N
 @functools.cache
 def _usual_unit() -> Mapping[str, bytes]:
     values = {"kubelet": "kubelet", "config_dir": kubelet_service.CONFIG_DIR, "variables": ()}
-    return {kubelet_service.KUBEADM_FILE: render.template("kubelet/10-kubeadm.conf.j2", **values).encode()}
+    return {
+        kubelet_service.KUBEADM_FILE: templating.template("kubelet/10-kubeadm.conf.j2", **values).encode()
+    }
 
 
 def _flag_types(version: str) -> Mapping[str, str]:
@@ -176,11 +178,11 @@ def read_next_value(
         planned[kubelet_service.FLAGS] = f'{kubelet_service.FLAGS_VARIABLE}="{given}"'.encode()
     own = node.pools.kubelet
     if field in spec.kubelet or field in own or not is_managed:
-        planned[kubelet_service.CONFIG] = render.dump(derived.kubelet_over(spec.kubelet, own)).encode()
+        planned[kubelet_service.CONFIG] = yaml_text.dump(derived.kubelet_over(spec.kubelet, own)).encode()
     elif spec.pools or spec.placement.own.kubelet:  # The present value may be one that a pool has lost.
         patches = user_patches.for_target(spec, user_patches.KUBELET)
         fields = user_patches.apply(kubelet_config(spec), patches)
-        planned[kubelet_service.CONFIG] = render.dump(fields).encode()
+        planned[kubelet_service.CONFIG] = yaml_text.dump(fields).encode()
     return read_settings(host, spec.kubernetes_version, planned).value(field)
 
 
@@ -192,7 +194,7 @@ def _load(data: bytes | None, version: str) -> tuple[Mapping[str, Any], str]:
     """
     schema = component_schema.for_version(version)
     try:
-        document = dict(render.load_untrusted(data or b"") or {})
+        document = dict(yaml_text.load_untrusted(data or b"") or {})
         problems = field_types.check_type((), "KubeletConfiguration", document, schema)
         wrong = [each for each in problems if each.message != field_types.UNKNOWN]
     except malformed.SYMPTOMS as error:

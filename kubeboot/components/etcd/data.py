@@ -17,7 +17,7 @@ import functools
 import posixpath
 from collections.abc import Iterable, Sequence
 
-from kubeboot import errors, render
+from kubeboot import errors, templating
 from kubeboot.components.etcd import local_member, stored_members
 from kubeboot.components.etcd.local_member import SEPARATE_LOG
 from kubeboot.config.node import NodeSettings
@@ -333,5 +333,5 @@ def seal_step(host: str, data_dir: str, started: StepRef) -> Step:
 def watch_steps(node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the script that detects moved data. The path unit also enables the service."""
     return _DATA_CHECK.triggered_steps(
-        node.name, render.read("etcd/data.sh"), requires={MARKED}, kind=WatchData
+        node.name, templating.read("etcd/data.sh"), requires={MARKED}, kind=WatchData
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.config import cron
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -35,7 +35,7 @@ _DEFRAGMENTATION = NodeService(
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
     """Return the script that the timer runs."""
     settings = spec.etcd.defragmentation
-    return render.template(
+    return templating.template(
         "etcd/defragment.sh.j2",
         data_dir=shlex.quote(spec.etcd.data_dir.rstrip("/")),
         lock=journal.LOCK,

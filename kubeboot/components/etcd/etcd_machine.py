@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import clocks, render
+from kubeboot import clocks, yaml_text
 from kubeboot.components.cluster import settings_copy
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.credentials import certificates, shared_certs
@@ -55,11 +55,11 @@ def read_description(view: HostView) -> ClusterSpec | None:
 
 
 def _parse(data: bytes) -> ClusterSpec:
-    return etcd_access.load_shared_settings(render.load_untrusted(data), DESCRIPTION)
+    return etcd_access.load_shared_settings(yaml_text.load_untrusted(data), DESCRIPTION)
 
 
 def _dump(spec: ClusterSpec) -> bytes:
-    return render.dump(etcd_access.recorded_settings(spec)).encode()
+    return yaml_text.dump(etcd_access.recorded_settings(spec)).encode()
 
 
 def initial_peers(view: HostView) -> tuple[str, ...]:

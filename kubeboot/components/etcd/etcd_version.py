@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 
-from kubeboot import render, retries, unknown
+from kubeboot import retries, unknown, yaml_text
 from kubeboot.components.control_plane.api_server_pause import Replaced
 from kubeboot.components.etcd import live_database, local_member
 from kubeboot.components.etcd.learner import own_member
@@ -95,7 +95,7 @@ class DataFitEarlierEtcd:
         if member is None:
             return None
         running = version_of_image(member.image)
-        before = version_of_image(str(render.load(earlier)["spec"]["containers"][0]["image"]))
+        before = version_of_image(str(yaml_text.load(earlier)["spec"]["containers"][0]["image"]))
         if minor(running) <= minor(before) or not self._is_final(view, member, minor(running)):
             return None
         return f"etcd stays at version {running}, because {before} can no longer start with its data"

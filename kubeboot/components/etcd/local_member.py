@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Literal
 
-from kubeboot import malformed, render
+from kubeboot import malformed, yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
@@ -155,7 +155,7 @@ def log_directory(manifest: bytes, data_dir: str) -> str:
     path = posixpath.normpath(path)
     mounts = {posixpath.normpath(each["mountPath"]): each for each in container.get("volumeMounts") or ()}
     point = max((point for point in mounts if f"{path}/".startswith(f"{point}/")), key=len, default="")
-    for volume in render.load_untrusted(manifest)["spec"].get("volumes") or () if point else ():
+    for volume in yaml_text.load_untrusted(manifest)["spec"].get("volumes") or () if point else ():
         if volume["name"] == mounts[point]["name"] and "hostPath" in volume:
             parts = (volume["hostPath"]["path"], mounts[point].get("subPath", ""), path.removeprefix(point))
             return posixpath.normpath("/".join(parts))
@@ -232,9 +232,9 @@ def manifest_flags(data: bytes | None) -> dict[str, str]:
 
 def with_force_flag(data: bytes) -> bytes:
     """Return etcd's manifest with --force-new-cluster, which removes all other members."""
-    pod = render.load(data)
+    pod = yaml_text.load(data)
     pod["spec"]["containers"][0]["command"].append(FORCE_FLAG)
-    return render.dump(pod).encode()
+    return yaml_text.dump(pod).encode()
 
 
 def isolated(data: bytes, address: str) -> bytes:
@@ -242,11 +242,11 @@ def isolated(data: bytes, address: str) -> bytes:
 
     A member that returns would otherwise be told that it was removed, and exit.
     """
-    pod, ports = render.load(data), {"--listen-client-urls": CLIENT_PORT, "--listen-peer-urls": PEER_PORT}
+    pod, ports = yaml_text.load(data), {"--listen-client-urls": CLIENT_PORT, "--listen-peer-urls": PEER_PORT}
     container = pod["spec"]["containers"][0]
     local = {flag: f"{flag}={_local_url(address, port)}" for flag, port in ports.items()}
     container["command"] = [local.get(str(word).partition("=")[0], word) for word in container["command"]]
-    return render.dump(pod).encode()
+    return yaml_text.dump(pod).encode()
 
 
 def has_local_clients(flags: Mapping[str, str], address: str) -> bool:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 
-from kubeboot import clocks, render
+from kubeboot import clocks, templating
 from kubeboot.components.control_plane.api_server_pause import EndStaticPods
 from kubeboot.components.control_plane.static_pod import RUNS, with_new_inputs
 from kubeboot.components.credentials import certificates
@@ -201,11 +201,11 @@ def translation_steps(
     without a route before any rule can translate them.
     """
     rows, family = tuple(translations), "ip6" if ":" in own else "ip"
-    text = render.template(
+    text = templating.template(
         "etcd/addresses.nft.j2", family=family, table=TABLE, rows=rows, own=own, port=PEER_PORT
     )
     former = tuple(dict.fromkeys(row.host for row in rows if row.host != row.address)) if link else ()
-    unit = render.template(
+    unit = templating.template(
         "systemd/kubeboot-etcd-addresses.service.j2",
         digest=files.digest(text),
         rules=RULES,

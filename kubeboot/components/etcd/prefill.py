@@ -13,7 +13,7 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.etcd.learner import quorum_read_problem
 from kubeboot.config import memory
@@ -88,7 +88,7 @@ class CopyData(Step):
 def copy_container(view: HostView, manifest: str) -> StandaloneContainer | None:
     """Return the manifest's container, or None if there is no manifest or a patch requires a kubelet."""
     data = view.read(manifest)
-    spec: dict[str, Any] = render.load(data)["spec"] if data and static_pod.read_container(data) else {}
+    spec: dict[str, Any] = yaml_text.load(data)["spec"] if data and static_pod.read_container(data) else {}
     if not data or not _is_supported(spec):
         return None
     etcd = spec["containers"][0]

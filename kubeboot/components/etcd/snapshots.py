@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import cast
 from urllib.parse import urlsplit
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.backup import archive, key_copy, restore_steps, saved_files
 from kubeboot.components.etcd import own_snapshots
 from kubeboot.components.etcd.saved_snapshots import UNFINISHED
@@ -57,7 +57,7 @@ _MODE = 0o600
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
     """Return the script that the timer runs."""
     snapshots = spec.etcd.snapshots
-    return render.template(
+    return templating.template(
         "etcd/snapshot.sh.j2",
         directory=shlex.quote(snapshots.directory),
         data_dir=shlex.quote(spec.etcd.data_dir.rstrip("/")),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.control_plane import availability, static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod, Volume
@@ -146,7 +146,7 @@ def _normalized(manifest: bytes, ignored_flags: tuple[str, ...]) -> object:
 
     The values of a repeated flag keep their order, because the last one wins.
     """
-    pod = render.load_untrusted(manifest)
+    pod = yaml_text.load_untrusted(manifest)
     pod["metadata"]["annotations"].pop(INPUTS_ANNOTATION, None)
     container = pod["spec"]["containers"][0]
     words = [word for word in map(str, container.get("command", ())) if not word.startswith(ignored_flags)]

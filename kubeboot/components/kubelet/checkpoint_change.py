@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any, ClassVar
 
-from kubeboot import malformed, render
+from kubeboot import malformed, yaml_text
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.effective import kubelet as effective
 from kubeboot.components.kubelet import checkpoints, kubelet_service, search_domains
@@ -132,7 +132,7 @@ def _read_policy(checkpoint: bytes) -> str:
 @functools.lru_cache(maxsize=8)
 def _shared_policies(config: bytes) -> Mapping[str, str]:
     """Return the policies in config.yaml. If the checkpoints have them, no further file must be read."""
-    fields = render.load(config.decode()) or {}
+    fields = yaml_text.load(config.decode()) or {}
     return {
         checkpoints.CPU: fields.get("cpuManagerPolicy") or "none",
         checkpoints.MEMORY: fields.get("memoryManagerPolicy") or "None",

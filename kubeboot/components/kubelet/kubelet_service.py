@@ -10,7 +10,7 @@ import dataclasses
 import re
 from collections.abc import Mapping
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.kubelet import checkpoints, graceful_shutdown, pull_records, version_change
 from kubeboot.components.kubelet.config import (
@@ -130,7 +130,7 @@ def _plain_words(text: str) -> list[str]:
 def unit(catalog: Catalog, cri_socket: str = "") -> str:
     """Return kubelet.service. It starts kubeboot's containerd, but only waits for an external runtime."""
     network = "network-online.target"
-    return render.template(
+    return templating.template(
         "systemd/kubelet.service.j2",
         kubelet=catalog.binary("kubelet").path,
         wants=(network,) if cri_socket else (network, containerd.UNIT),
@@ -141,7 +141,7 @@ def unit(catalog: Catalog, cri_socket: str = "") -> str:
 def kubeadm_drop_in(catalog: Catalog, variables: tuple[tuple[str, str], ...] = ()) -> str:
     """Return kubeadm's drop-in, with the paths of the kubelet's files and its flags."""
     path = catalog.binary("kubelet").path
-    return render.template(
+    return templating.template(
         "kubelet/10-kubeadm.conf.j2", kubelet=path, config_dir=CONFIG_DIR, variables=variables
     )
 
@@ -152,7 +152,7 @@ def patched_config(shared: str, patches: tuple[Patch, ...]) -> str:
     Without patches it is equal to the ConfigMap byte for byte, even if another version of kubeboot wrote
     that.
     """
-    return render.dump(user_patches.apply(render.load(shared), patches)) if patches else shared
+    return yaml_text.dump(user_patches.apply(yaml_text.load(shared), patches)) if patches else shared
 
 
 def pooled_config(text: str, spec: ClusterSpec, node: NodeSettings) -> str:
@@ -162,15 +162,15 @@ def pooled_config(text: str, spec: ClusterSpec, node: NodeSettings) -> str:
     """
     if not node.pools.kubelet:
         return text
-    shared = render.load(text) or {}
+    shared = yaml_text.load(text) or {}
     own = with_pools(shared, spec, node)
-    return text if own == shared else render.dump(own)
+    return text if own == shared else yaml_text.dump(own)
 
 
 def own_config(node: NodeSettings, config_text: str, version: str) -> str:
     """Return the configuration drop-in with this machine's own settings."""
-    fields = node_config(node, render.load(config_text), version)
-    return pools_comment(node, of_taints=True) + render.dump(fields)
+    fields = node_config(node, yaml_text.load(config_text), version)
+    return pools_comment(node, of_taints=True) + yaml_text.dump(fields)
 
 
 def input_digest(config_text: str, node: NodeSettings, catalog: Catalog) -> str:
@@ -207,7 +207,7 @@ def steps(
     """
     patched = patched_config(shared, user_patches.for_target(spec, user_patches.KUBELET))
     text, unpatched = (pooled_config(each, spec, node) for each in (patched, shared))
-    config = render.load(text) or {}
+    config = yaml_text.load(text) or {}
     gates = derived.kubelet_gates(config, node.kubelet_arguments)
     in_cloud = ("cloud-provider", "external") in node.kubelet_arguments
     node = dataclasses.replace(
@@ -318,7 +318,7 @@ def _file_steps(
     unpatched: str, text: str, node: NodeSettings, catalog: Catalog, reader: units.UnitReader
 ) -> tuple[Step, ...]:
     # instance-config.yaml is not read by the kubelet: `kubeadm upgrade node` merges it into config.yaml
-    instance = render.dump({"containerRuntimeEndpoint": node.runtime_endpoint})
+    instance = yaml_text.dump({"containerRuntimeEndpoint": node.runtime_endpoint})
     table = (
         (
             "kubelet/node-config",

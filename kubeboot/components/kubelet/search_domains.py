@@ -11,7 +11,7 @@ import dataclasses
 import re
 from collections.abc import Collection, Mapping, Sequence
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.effective import kubelet as effective
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.node import FILTERED_RESOLV_CONF, NodeSettings
@@ -25,7 +25,7 @@ from kubeboot.steps import files, units
 
 STEP_ID = "kubelet/search-domains"
 DROP_IN = f"{kubelet_service.CONFIG_DIR}/30-search-domains.conf"
-_DROP_IN_DATA = render.dump(
+_DROP_IN_DATA = yaml_text.dump(
     {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.node import NodeSettings
@@ -45,7 +45,7 @@ def config(node: NodeSettings) -> dict[str, Any]:
 def drop_in(node: NodeSettings, catalog: Catalog) -> str:
     """Return the systemd drop-in with the kubelet's flags."""
     path = catalog.binary("kubelet").path
-    return render.template(
+    return templating.template(
         "kubelet/10-standalone.conf.j2", kubelet=path, config=kubelet_service.CONFIG, node=node.name
     )
 
@@ -60,7 +60,7 @@ def steps(
     node: NodeSettings, catalog: Catalog, source: Source, requires: frozenset[StepRef] = frozenset()
 ) -> tuple[Step, ...]:
     """Return the steps for the binary, files and service. `requires` must precede the kubelet's start."""
-    config_text, drop_in_text = render.dump(config(node)), drop_in(node, catalog)
+    config_text, drop_in_text = yaml_text.dump(config(node)), drop_in(node, catalog)
     digest = file_steps.digest(
         catalog.binary("kubelet").sha256,
         kubelet_service.unit(catalog, node.cri_socket),

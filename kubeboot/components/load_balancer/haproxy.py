@@ -8,7 +8,7 @@ import re
 import signal
 from collections.abc import Container, Iterable, Sequence
 
-from kubeboot import render, waiting
+from kubeboot import templating, waiting
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, Probe, StaticPod, Volume
@@ -69,7 +69,7 @@ def config(spec: ClusterSpec, node: NodeSettings, current: bytes | None = None) 
     local = node.role == "control_plane"
     is_kept = node.keeps_timeouts and _CHECK_TIMEOUT.search(current or b"")
     scale = round(max(1.0, 1.0 if is_kept else node.timeout_scale, _read_scale(current or b"")), 3)
-    text = render.template(
+    text = templating.template(
         "haproxy/haproxy.cfg.j2",
         maxconn=MAX_CONNECTIONS,
         binds=_listen_addresses(spec, node),
@@ -198,7 +198,7 @@ def updater_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     second = _second_script(node)
     *written, timer = _UPDATER.triggered_steps(
         node.name,
-        render.read("haproxy/backends.sh"),
+        templating.read("haproxy/backends.sh"),
         {"settings": updater_settings(spec, node), "second_script": second.path},
         helpers=(second,),
         requires={state.id, "kubelet/kubectl", "kubelet/service", credentials},
@@ -209,9 +209,9 @@ def updater_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 def _second_script(node: NodeSettings) -> Helper:
     """Return the other script that the timer runs, because it also needs the API once a minute."""
     if node.role == "load_balancer":
-        script = render.read("haproxy/renew-token.sh")
+        script = templating.read("haproxy/renew-token.sh")
         return Helper("load-balancer/renew-token", "renew-token", "renews the machine's token", script)
-    script = render.template("os/report-reboot.sh.j2")
+    script = templating.template("os/report-reboot.sh.j2")
     return Helper("load-balancer/report-reboot", "report-reboot", "reports pending reboots", script)
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.kubelet import config
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import endpoint
@@ -73,7 +73,7 @@ def is_used(spec: ClusterSpec) -> bool:
 
 def values(spec: ClusterSpec) -> Mapping[str, object]:
     """Return the template's values. A changed script replaces the pods; a changed configuration does not."""
-    script = ("follow.sh", render.template("haproxy/follow.sh"))
+    script = ("follow.sh", templating.template("haproxy/follow.sh"))
     return {
         "workload": NAME,
         "label": config.LOCAL_LB[0],

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, PodReader, StaticPod, Volume
 from kubeboot.components.load_balancer import haproxy
@@ -70,7 +70,7 @@ def config(spec: ClusterSpec, node: NodeSettings) -> str:
     """Return keepalived.conf with all peers or none, because an omitted peer would also take the address."""
     virtual_ip = spec.load_balancer.virtual_ip
     health = addresses.join(loopback(node.address), haproxy.health_port(spec))
-    return render.template(
+    return templating.template(
         "keepalived/keepalived.conf.j2",
         node=node.name,
         own=node.address,

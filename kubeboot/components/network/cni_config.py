@@ -11,7 +11,7 @@ import json
 import posixpath
 from typing import Any
 
-from kubeboot import malformed, render
+from kubeboot import malformed, templating
 from kubeboot.config import containerd, cri
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.edits.guard import COPIES_DIR
@@ -80,7 +80,7 @@ def write_gate(host: HostTarget, is_wanted: bool) -> None:
 
 def content(host: HostView) -> bytes:
     """Return kubeboot's configuration with any plugins chained by other tools, keeping their formatting."""
-    template = render.template("flannel/cni-conf.json").encode()
+    template = templating.template("flannel/cni-conf.json").encode()
     data = _current(host)
     own, current = json.loads(template), _parse(data)
     if data is None or current is None:
@@ -141,7 +141,7 @@ def file_step(node: NodeSettings) -> Step:
 
 def boot_steps(node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the service that moves the file at boot."""
-    text = render.template(
+    text = templating.template(
         "systemd/kubeboot-cni-config.service.j2",
         runtime=" ".join(cri.UNITS) if node.cri_socket else containerd.UNIT,
         config=PATH, saved=SAVED, subnet_file=SUBNET_FILE, run_dir=RUN_DIR,

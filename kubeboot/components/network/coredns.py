@@ -6,7 +6,7 @@ import dataclasses
 import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
 
-from kubeboot import errors, render, timeouts
+from kubeboot import errors, templating, timeouts
 from kubeboot.config import addons
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -177,7 +177,7 @@ def corefile(spec: ClusterSpec) -> str:
     """Return the CoreDNS configuration."""
     if spec.dns.corefile:
         return spec.dns.corefile
-    text = render.template(
+    text = templating.template(
         "coredns/Corefile.j2",
         domain=spec.networking.dns_domain,
         upstream=" ".join(spec.dns.upstream) or "/etc/resolv.conf",

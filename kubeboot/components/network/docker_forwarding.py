@@ -5,7 +5,7 @@ Docker sets the policy of the chain FORWARD to DROP, which flannel's own table c
 
 from __future__ import annotations
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network import providers
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -51,7 +51,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         title="Install the script that allows pod traffic through Docker's firewall rules",
         on=node.name,
         path=SCRIPT,
-        data=render.template("firewall/docker-forwarding.sh.j2", links=links).encode(),
+        data=templating.template("firewall/docker-forwarding.sh.j2", links=links).encode(),
         mode=0o755,
     )
     unit = files.EnsureUnitFile(
@@ -59,7 +59,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         title="Write the service that allows pod traffic through Docker's firewall rules",
         on=node.name,
         path=f"/etc/systemd/system/{UNIT}",
-        data=render.template(f"systemd/{UNIT}.j2", script=SCRIPT).encode(),
+        data=templating.template(f"systemd/{UNIT}.j2", script=SCRIPT).encode(),
         unit=UNIT,
     )
     active = AllowForwarding(

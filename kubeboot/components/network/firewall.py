@@ -11,7 +11,7 @@ import fnmatch
 import hashlib
 from collections.abc import Iterable
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.network import providers
 from kubeboot.components.network.interface import Packets
@@ -113,7 +113,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 def opening_steps(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False) -> tuple[Step, ...]:
     """Return the steps that install the script and its unit, and run it. A switch needs `both_backends`."""
     text = script(spec, node, both_backends=both_backends)
-    unit = render.template("systemd/kubeboot-firewall.service.j2", script=SCRIPT, firewalls=FIREWALLS)
+    unit = templating.template("systemd/kubeboot-firewall.service.j2", script=SCRIPT, firewalls=FIREWALLS)
     opened = (("TCP", ports(spec, node)), ("UDP", udp_ports(spec, node, both_backends=both_backends)))
     texts = (f"{protocol} {', '.join(map(str, numbers))}" for protocol, numbers in opened if numbers)
     return (
@@ -147,7 +147,7 @@ def opening_steps(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool 
 
 def _reopening_steps(node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the unit that runs the script again whenever a firewall starts."""
-    text = render.template(f"systemd/{REOPEN_SERVICE}.j2", unit=UNIT, state=STATE, firewalls=FIREWALLS)
+    text = templating.template(f"systemd/{REOPEN_SERVICE}.j2", unit=UNIT, state=STATE, firewalls=FIREWALLS)
     write = files.EnsureUnitFile(
         id="firewall/reopen-service",
         title="Write the unit that reopens a restarted firewall",
@@ -196,7 +196,7 @@ def script(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False
     has_pods, networking = node.is_node, spec.networking
     links = providers.of(spec).links(both_backends=both_backends)
     ranges = networking.pod_ranges if has_pods and links else ()
-    return render.template(
+    return templating.template(
         "firewall/firewall.sh.j2",
         tcp=ports(spec, node),
         udp=udp_ports(spec, node, both_backends=both_backends),

@@ -9,7 +9,7 @@ import posixpath
 import signal
 from collections.abc import Mapping, Sequence
 
-from kubeboot import render, timeouts, unknown, waiting
+from kubeboot import templating, timeouts, unknown, waiting
 from kubeboot.components.network import cni_config, flannel_backends, wireguard
 from kubeboot.components.network.cni_config import SUBNET_FILE
 from kubeboot.components.network.flannel_backends import Backend
@@ -52,7 +52,7 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
         backend=flannel_backends.of(spec),
     )
     files = (
-        *((name, render.template(f"flannel/{name}")) for name in SCRIPTS),
+        *((name, templating.template(f"flannel/{name}")) for name in SCRIPTS),
         ("net-conf.json", config),
     )
     return {
@@ -357,7 +357,7 @@ def api_kubeconfig_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, .
         on=node.name,
         requires=frozenset({"trees/"}),
         path=NODE_KUBECONFIG,
-        data=render.template("kube-proxy/kubeconfig.conf.j2", server=server).encode(),
+        data=templating.template("kube-proxy/kubeconfig.conf.j2", server=server).encode(),
     )
     restart = RestartReaders(
         id=f"{step.id}-readers",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network import (
     cni_config,
     flannel,
@@ -58,7 +58,7 @@ class Flannel(PodNetwork):
 
     def probe_plugin(self) -> tuple[str, str]:
         """Leave out the chained plugins, some of which look the pod up in the API."""
-        network = json.loads(render.template("flannel/cni-conf.json"))
+        network = json.loads(templating.template("flannel/cni-conf.json"))
         config = {"name": network["name"], "cniVersion": network["cniVersion"], **network["plugins"][0]}
         return "/opt/cni/bin/flannel", json.dumps(config)
 

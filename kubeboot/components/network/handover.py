@@ -12,7 +12,7 @@ import ipaddress
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.kubelet import serving
 from kubeboot.components.network import flannel_backends
 from kubeboot.components.network.flannel import BACKEND_TYPE
@@ -118,7 +118,7 @@ class KeepConnections(Step):
         ranges = [
             ("ip6" if ":" in cidr else "ip", ipaddress.ip_network(cidr)) for cidr in self.handover.own_ranges
         ]
-        chains = render.template(
+        chains = templating.template(
             "flannel/handover.nft.j2",
             ranges=ranges,
             links=flannel_backends.LINKS,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.components.network import flannel
 from kubeboot.config import derived, endpoint
 from kubeboot.config.node import NodeSettings
@@ -38,8 +38,8 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
         "ipv6": ":" in networking.service_ranges[0],
     }
     files = (
-        ("config.conf", _config(spec, render.template("kube-proxy/config.conf.j2", **config))),
-        ("kubeconfig.conf", render.template("kube-proxy/kubeconfig.conf.j2", **config)),
+        ("config.conf", _config(spec, templating.template("kube-proxy/config.conf.j2", **config))),
+        ("kubeconfig.conf", templating.template("kube-proxy/kubeconfig.conf.j2", **config)),
     )
     return {
         "files": files,
@@ -56,6 +56,6 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def _config(spec: ClusterSpec, text: str) -> str:
-    defaults = render.load(text)
+    defaults = yaml_text.load(text)
     merged = derived.kube_proxy_config(spec, defaults)
-    return text if merged == defaults else render.dump(merged)
+    return text if merged == defaults else yaml_text.dump(merged)

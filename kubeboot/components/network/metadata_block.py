@@ -11,7 +11,7 @@ import ipaddress
 import shlex
 from collections.abc import Mapping, Sequence
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.config.spec import METADATA_ADDRESSES, ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Part, Step, Target, View
 from kubeboot.engine.undo import RemoveDir, RemovePath, RestoreUnit, Undo
@@ -47,8 +47,8 @@ def contents(blocked: Sequence[str]) -> Mapping[str, str]:
     """Return the script and its unit by path."""
     values = {"addresses": blocked, "priority": PRIORITY, "allowed": shlex.join(_ALLOWED)}
     return {
-        SCRIPT: render.template("firewall/block-metadata.sh.j2", **values),
-        UNIT_FILE: render.template(f"systemd/{UNIT}.j2", script=SCRIPT),
+        SCRIPT: templating.template("firewall/block-metadata.sh.j2", **values),
+        UNIT_FILE: templating.template(f"systemd/{UNIT}.j2", script=SCRIPT),
     }
 
 

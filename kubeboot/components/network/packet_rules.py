@@ -13,7 +13,7 @@ import dataclasses
 import functools
 from collections.abc import Mapping
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network import (
     kube_proxy,
     network_policies,
@@ -106,7 +106,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the script and its service, on machines that run pods."""
     if not node.is_node:
         return ()
-    script = render.read("kube-proxy/restore-packet-rules.sh")
+    script = templating.read("kube-proxy/restore-packet-rules.sh")
     rules = {**tables(spec), **providers.of(spec).iptables_chains()}
     writers = tuple(f"{program}:{table}" for program, table in rules.items())
     kind = functools.partial(EnsurePacketRules, spec=spec, settle=RulesWritten(spec))

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network import cni_config, network_policies, policy_labels
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -51,7 +51,7 @@ def is_closed(host: HostView) -> bool:
 
 def script(node: str, state: str = STATE) -> str:
     """Return the script for a Node."""
-    return render.template(
+    return templating.template(
         "network-policies/gate.sh.j2",
         node=node,
         kubeconfig=KUBELET_CONF,

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.network import flannel_backends, kube_proxy, providers, wireguard
@@ -184,7 +184,7 @@ def script(spec: ClusterSpec, node: NodeSettings, note: str = "") -> str:
     pod_links = links or (*_POD_LINKS, *_OTHER_POD_LINKS)
     watches_gateway = ("tcp", PROXY_HEALTH_PORT) in restricted
     guards_services = wireguard.is_used(spec) and spec.networking.kube_proxy and not note
-    return render.template(
+    return templating.template(
         "firewall/restrict-ports.sh.j2",
         table=" ".join(TABLE),
         ports=restricted,

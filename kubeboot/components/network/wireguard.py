@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network import flannel_backends
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -69,7 +69,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         title="Write the service that drops unencrypted pod traffic",
         on=node.name,
         path=UNIT_FILE,
-        data=render.template(f"systemd/{UNIT}.j2", ranges=ranges).encode(),
+        data=templating.template(f"systemd/{UNIT}.j2", ranges=ranges).encode(),
         unit=UNIT,
     )
     blackhole = EnsureBlackhole(

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, cast
 
-from kubeboot import malformed, render
+from kubeboot import malformed, yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubelet_service
@@ -77,7 +77,7 @@ def _etcd_settings(host: HostView, data: bytes) -> Settings:
         for mount in static_pod.read_container(data)["volumeMounts"]
     }
     point = max((point for point in mounts if f"{directory}/".startswith(f"{point}/")), key=len)
-    volumes = {volume["name"]: volume for volume in render.load_untrusted(data)["spec"]["volumes"]}
+    volumes = {volume["name"]: volume for volume in yaml_text.load_untrusted(data)["spec"]["volumes"]}
     path = volumes[mounts[point]]["hostPath"]["path"] + directory.removeprefix(point)
     return {"the data directory": posixpath.normpath(path)}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network import kube_proxy
 from kubeboot.config import derived, endpoint
 from kubeboot.config.node import NodeSettings
@@ -139,7 +139,7 @@ def service_route_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ..
     subnets = service_ranges(spec, node)
     if not subnets:
         return ()
-    text = render.template(
+    text = templating.template(
         "systemd/kubeboot-service-route.service.j2",
         ranges=subnets,
         interface=node.interface,

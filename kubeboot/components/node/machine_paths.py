@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Literal
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import data, stacked_etcd
@@ -155,7 +155,7 @@ def flag_paths(component: str, flags: Iterable[tuple[str, str]]) -> Iterator[Mac
 
 
 def _pod_paths(pod: StaticPod, more: Iterable[MachinePath] = ()) -> Iterator[MachinePath]:
-    manifest = render.load(pod.render("", [volume.path for volume in pod.volumes]))["spec"]
+    manifest = yaml_text.load(pod.render("", [volume.path for volume in pod.volumes]))["spec"]
     container: Mapping[str, Any] = next(
         (each for each in manifest["containers"] if each.get("name") == pod.name), {}
     )

@@ -9,7 +9,7 @@ import base64
 import datetime
 from collections.abc import Iterable, Iterator
 
-from kubeboot import clocks, render
+from kubeboot import clocks, yaml_text
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Object
@@ -57,7 +57,7 @@ class EnsureCertificates(ApiStep):
         for secret, profile in self.secrets:
             key = build.new_key()
             certificate = build.certificate(profile, key.public_key(), signer, days=_DAYS, at=at)
-            files = map(render.to_base64, (authority, certificate, pem.encode_key(key)))
+            files = map(yaml_text.to_base64, (authority, certificate, pem.encode_key(key)))
             patch = {"data": dict(zip(_FILES, files, strict=True))}
             target.api.patch_merge("v1", "Secret", secret.name, patch, secret.namespace)
 

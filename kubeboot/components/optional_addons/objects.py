@@ -7,7 +7,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, templating
 from kubeboot.components.network import providers
 from kubeboot.components.optional_addons import controllers, issuer_names
 from kubeboot.config import (
@@ -60,7 +60,7 @@ def _built_in_values(addon: Addon, spec: ClusterSpec) -> dict[str, Any]:
         "credentials_digest": url_credentials.fingerprint,
         "is_policy_enforced": addon_stores.is_policy_enforced(spec),
         "name_list": issuer_names.expression,
-        "script": lambda name: render.read(f"addons/{addon.name}/{name}"),
+        "script": lambda name: templating.read(f"addons/{addon.name}/{name}"),
     }
 
 
@@ -84,7 +84,9 @@ def load(
     if addon.description.plain:
         return tuple(_with_label(obj, addon.name) for obj in _plain_objects(addon))
     try:
-        text = render.untrusted_template(addon.template, **template_values(addon, spec, images) | overrides)
+        text = templating.untrusted_template(
+            addon.template, **template_values(addon, spec, images) | overrides
+        )
         objects = _parse(text)
     except ValueError as error:
         raise errors.ConfigInvalid(

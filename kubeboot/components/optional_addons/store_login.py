@@ -10,7 +10,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.config import addons
 from kubeboot.config.addon_stores import STORES
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
@@ -47,7 +47,7 @@ def authorization(api: ApiView, secret: ObjectKey) -> str:
     password = _content(api.get(*secret)).get("password")
     if not password:
         raise errors.Unreachable(f"{secret} has no password", hint="`kubeboot up` generates one")
-    return f"Basic {render.to_base64(f'{_USER}:{password}'.encode())}"
+    return f"Basic {yaml_text.to_base64(f'{_USER}:{password}'.encode())}"
 
 
 def ask(api: ApiView, path: str, secret: ObjectKey | None) -> Mapping[str, Any]:
@@ -106,5 +106,5 @@ class EnsurePassword(ApiStep):
         own = _content(target.api.get(*self.own))
         password = own["password"] if self._is_usable(own) else secrets.token_hex(24)
         for key, content in self._changes(target.api, password).items():
-            data = {name: render.to_base64(text.encode()) for name, text in content.items()}
+            data = {name: yaml_text.to_base64(text.encode()) for name, text in content.items()}
             target.api.patch_merge("v1", "Secret", key.name, {"data": data}, key.namespace)

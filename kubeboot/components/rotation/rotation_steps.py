@@ -12,7 +12,7 @@ import secrets
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import clocks, errors, render
+from kubeboot import clocks, errors, yaml_text
 from kubeboot.components.control_plane import signing_certificate
 from kubeboot.components.control_plane.static_pod import PodReader
 from kubeboot.components.credentials import certificates, shared_certs
@@ -146,7 +146,7 @@ def encryption_key_name(pair: build.KeyPair) -> str:
 
 def encrypted_resources(pair: build.KeyPair) -> tuple[str, ...]:
     """Return the names of the encrypted resources, such as `secrets`."""
-    (section,) = render.load(pair.key)["resources"]
+    (section,) = yaml_text.load(pair.key)["resources"]
     return tuple(section["resources"])
 
 
@@ -156,7 +156,7 @@ def _keys(data: bytes) -> list[dict[str, Any]]:
     Users may have added resources to it.
     """
     try:
-        (section,) = render.load(data)["resources"]
+        (section,) = yaml_text.load(data)["resources"]
         first, *others = section["providers"]
         if "*" not in "".join(section["resources"]) and others == [{"identity": {}}]:
             return list(first["secretbox"]["keys"])
@@ -172,9 +172,9 @@ def _keys(data: bytes) -> list[dict[str, Any]]:
 
 def _merge_encryption(use: Use) -> bytes:
     keys = [key for pair in (use.signer, *use.accepted) for key in _keys(pair.key)]
-    document = render.load(use.signer.key)
+    document = yaml_text.load(use.signer.key)
     document["resources"][0]["providers"][0]["secretbox"]["keys"] = keys
-    return render.dump(document).encode()
+    return yaml_text.dump(document).encode()
 
 
 def shared_content(subject: str, use: Use) -> dict[str, bytes]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, render, user_files
+from kubeboot import errors, templating, user_files
 from kubeboot.artifacts import mirrors, registry
 from kubeboot.artifacts.api import Catalog, Image, Source
 from kubeboot.components.cluster import addons
@@ -24,9 +24,9 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.migrations.artifacts import LATER_IMAGES
 from kubeboot.paths import KUBELET_DIR
-from kubeboot.render import toml_string
 from kubeboot.steps import artifacts, units
 from kubeboot.steps import files as file_steps
+from kubeboot.templating import toml_string
 
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 SHUTDOWN = "/etc/systemd/system/cri-containerd-.scope.d/10-kubeboot.conf"
@@ -50,7 +50,7 @@ _KEPT_TEXT = """\
 
 def config(node: NodeSettings, catalog: Catalog) -> str:
     """Return config.toml. containerd uses its defaults for everything else."""
-    return render.template(
+    return templating.template(
         "containerd/config.toml.j2",
         sandbox=catalog.image("pause").name,
         runc=catalog.binary("runc").path,
@@ -63,7 +63,7 @@ def unit(node: NodeSettings, catalog: Catalog) -> str:
 
     The proxies are in the unit itself: a drop-in would stay when they are removed from the configuration.
     """
-    return render.template(
+    return templating.template(
         "systemd/containerd.service.j2",
         containerd=catalog.binary("containerd").path,
         variables=(*node.proxy_variables, *node.memory_variables),

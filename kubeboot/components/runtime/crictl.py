@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine import journal
@@ -74,6 +74,6 @@ def steps(node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, .
             on=node.name,
             requires=frozenset({"trees/"}),
             path=CONFIG,
-            data=f"# Written by kubeboot, which keeps your changes.\n{render.dump(settings)}".encode(),
+            data=f"# Written by kubeboot, which keeps your changes.\n{yaml_text.dump(settings)}".encode(),
         ),
     )

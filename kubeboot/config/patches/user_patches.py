@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.config.derived import value_at
 from kubeboot.config.patches import json_patch, strategic
 from kubeboot.config.spec import ClusterSpec, Patch
@@ -25,7 +25,7 @@ def apply(target: Mapping[str, Any], patches: Iterable[Patch]) -> dict[str, Any]
     patched: Any = dict(target)
     for patch in patches:
         try:
-            for change in render.load_all(patch.patch):
+            for change in yaml_text.load_all(patch.patch):
                 patched = _apply_one(patched, patch, change)
             _require_same_object(target, patched)
         except ValueError as error:

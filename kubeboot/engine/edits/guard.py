@@ -9,7 +9,7 @@ import json
 from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from typing import cast
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.journal import DIR_MODE, STATE_DIR, Journal, Version
 from kubeboot.engine.step import Drift, Target
@@ -53,7 +53,7 @@ class EditGuard:
         if edit is not None and drift.objects is not None:
             live, wanted = drift.objects
             copy = self._reserve_copy(describe_object(wanted), _hash_edit(live, wanted))
-            self.host.write(copy, render.dump(live).encode(), _COPY_MODE)
+            self.host.write(copy, yaml_text.dump(live).encode(), _COPY_MODE)
             self._report(edit, f"{copy} on {self.host.name}")
 
     def keep_file(

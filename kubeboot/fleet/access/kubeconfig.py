@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, printable, render, retries, unknown, user_files
+from kubeboot import errors, printable, retries, unknown, user_files, yaml_text
 from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.actions.machine.user_kubeconfig import Link, read_link, with_link
 from kubeboot.components.cluster import drill_machine, identity, succession
@@ -59,7 +59,7 @@ def merge(
                 f"the context {name} moves from {server} to {config.server}, and whether both are the same "
                 "cluster could not be checked; give a restored copy its own name with --context NAME"
             )
-    _write(path, render.dump(merged), dry_run=dry_run)
+    _write(path, yaml_text.dump(merged), dry_run=dry_run)
     return name
 
 
@@ -78,7 +78,7 @@ def with_context(
     cluster_file: str = "",
 ) -> dict[str, Any]:
     """Return the kubeconfig with an added context. Raise ConfigInvalid if the name is taken."""
-    added = render.load(kubeconfig.encode(dataclasses.replace(config, cluster=name, user=f"{name}-admin")))
+    added = yaml_text.load(kubeconfig.encode(dataclasses.replace(config, cluster=name, user=f"{name}-admin")))
     added["contexts"][0]["name"] = name
     if cluster_id:
         former = read_link(_cluster_entry(existing, name, path) or {})
@@ -145,7 +145,7 @@ def _read(path: Path) -> Mapping[str, Any]:
     text = ""
     try:
         text = user_files.read_text(path, cluster_access.MAX_KUBECONFIG)
-        document = render.load_untrusted(text)
+        document = yaml_text.load_untrusted(text)
     except FileNotFoundError:
         return {}
     except (OSError, ValueError) as error:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.rules import all_rules
@@ -85,7 +85,7 @@ def _keep_deployment(
 ) -> tuple[ClusterSpec, tuple[Finding, ...]]:
     differences = list(objects.compare(change, spec))
     if patch := documents.keeping_patch(change.live or {}, change.future, differences, rules):
-        kept = Patch(target="corednsdeployment", patch=render.dump(patch))
+        kept = Patch(target="corednsdeployment", patch=yaml_text.dump(patch))
         spec = _with_patches(spec, (kept, *spec.patches.inline))
     images = (each for each in differences if each.field == "containers.coredns.image")
     return spec, tuple(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.config import derived
 from kubeboot.config.rules import all_rules, kubelet_and_proxy
@@ -35,7 +35,7 @@ def read_facts(api: ApiWithVersion, authority: bytes, control_plane: HostView) -
     Raises ConfigProblems for settings that kubeboot does not support.
     """
     spec = read_spec(api, control_plane)
-    kubelet = render.dump(kubelet_config.kubelet_config(spec))
+    kubelet = yaml_text.dump(kubelet_config.kubelet_config(spec))
     return ClusterFacts(
         authority, spec, kubelet, cluster.control_planes(api), api.version(), changes=(Adoption(),)
     )
@@ -68,7 +68,7 @@ def _read_text(api: ApiView, name: str, key: str) -> str:
 
 def _read_document(api: ApiView, name: str, key: str) -> dict[str, Any]:
     try:
-        return dict(render.load_untrusted(_read_text(api, name, key)) or {})
+        return dict(yaml_text.load_untrusted(_read_text(api, name, key)) or {})
     except (ValueError, TypeError) as error:
         raise errors.ConfigInvalid(
             f"{key} in ConfigMap {KUBE_SYSTEM}/{name} is not a YAML document: {error}",

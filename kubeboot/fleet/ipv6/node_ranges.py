@@ -14,7 +14,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, malformed, render, retries, waiting
+from kubeboot import errors, malformed, retries, templating, waiting
 from kubeboot.components.network.flannel_routes import MANAGED
 from kubeboot.config import node_cidrs
 from kubeboot.config.node_cidrs import Network
@@ -162,7 +162,7 @@ class AddRange(ApiStep):
         node, pending = api.get("v1", "Node", self.node), self._read_pending(host)
         if node is None or not has_both(node):
             host.write(self._path, json.dumps(self._wanted(api, node, pending)).encode(), 0o600)
-            unit = render.template("systemd/kubeboot-node.service.j2", path=self._path)
+            unit = templating.template("systemd/kubeboot-node.service.j2", path=self._path)
             host.write(UNIT_FILE, unit.encode())
             host.daemon_reload()
             for dependent in _dependents(api, self.node):

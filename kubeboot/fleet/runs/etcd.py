@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 
 from kubeboot import clocks, errors, retries, unknown
-from kubeboot.actions.etcd import member
+from kubeboot.actions.etcd import dedicated
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.components.etcd import client_certificate, etcd_machine, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
@@ -38,7 +38,7 @@ class EtcdMachines:
     @property
     def access(self) -> ClusterAccess:
         """An etcd client that uses any member that responds."""
-        return member.connect_invited(self.invitation, self.dialler.dial)
+        return dedicated.connect_invited(self.invitation, self.dialler.dial)
 
     @property
     def client_files(self) -> Mapping[str, bytes]:
@@ -46,7 +46,9 @@ class EtcdMachines:
         if self.invitation is None:
             return {}
         return dict(
-            zip(sealed.EXTERNAL_ETCD_FILES, member.create_client_access(self.invitation).files, strict=True)
+            zip(
+                sealed.EXTERNAL_ETCD_FILES, dedicated.create_client_access(self.invitation).files, strict=True
+            )
         )
 
     def renew_client(self, shared_files: Mapping[str, bytes]) -> Mapping[str, bytes]:
@@ -105,7 +107,7 @@ def _first_invitation(members: Iterable[ConnectedMachine]) -> tuple[ConnectedMac
     invitations: list[EtcdInvitation] = []
 
     def problem_of(reached: ConnectedMachine) -> str | None:
-        invited = unknown.attempt(lambda: member.create_invitation(reached.host, reached.host.dial))
+        invited = unknown.attempt(lambda: dedicated.create_invitation(reached.host, reached.host.dial))
         if isinstance(invited, unknown.Unknown):
             return invited.why
         invitations.append(invited)

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 
-from kubeboot.actions.etcd import member as etcd_member
+from kubeboot.actions.etcd import dedicated
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import endpoint_network, existing_settings, preflight
@@ -147,10 +147,10 @@ class TaskFactory:
 
     def set_up_etcd(self, machine: ConnectedMachine, etcd: EtcdMachines) -> Task:
         """Create etcd on its first dedicated machine, or join it."""
-        hosts = etcd_member.member_hosts(etcd.invitation)
+        hosts = dedicated.member_hosts(etcd.invitation)
         is_member = machine.name in etcd.members and etcd.invitation is not None
         spec, node = self._settings(machine, None, hosts[0] if hosts else None, is_running=is_member)
-        merged = etcd_member.merge_existing_settings(machine.view(), spec, upgrading=self.upgrading)
+        merged = dedicated.merge_existing_settings(machine.view(), spec, upgrading=self.upgrading)
         merged = merged.model_copy(update={"pools": spec.pools})
         spec = _with_pod_network(etcd_access.with_machine_settings(spec, merged), spec)
         plan = self._complete(

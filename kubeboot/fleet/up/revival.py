@@ -7,7 +7,7 @@ import functools
 from collections.abc import Container, Mapping
 
 from kubeboot import clocks, errors
-from kubeboot.actions.etcd import member
+from kubeboot.actions.etcd import dedicated
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.removal import own_cluster
@@ -169,7 +169,9 @@ def _issue_etcd_files(run: FleetRun) -> Mapping[str, bytes]:
     if not files.keys() >= {"etcd/ca.crt", "etcd/ca.key"}:
         return {}
     invitation = EtcdInvitation((), files["etcd/ca.crt"], files["etcd/ca.key"], run.factory.spec)
-    return dict(zip(sealed.EXTERNAL_ETCD_FILES, member.create_client_access(invitation).files, strict=True))
+    return dict(
+        zip(sealed.EXTERNAL_ETCD_FILES, dedicated.create_client_access(invitation).files, strict=True)
+    )
 
 
 def _read_data_version(run: FleetRun) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render, unknown, user_files, waiting
+from kubeboot import errors, unknown, user_files, waiting, yaml_text
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.machine.cluster_access import MAX_KUBECONFIG
 from kubeboot.actions.machine.user_kubeconfig import Link
@@ -85,7 +85,7 @@ def save_cluster_file(path: Path, spec: ClusterSpec, cluster_id: str) -> None:
     content, comment = document(spec), f"{saved_identity.HEADER}{path.name}`.\n"
     if "kubernetesVersion" in content:
         comment += "# When you upgrade the cluster, update or remove kubernetesVersion.\n"
-    _create(path, comment + render.dump(content), _ELSEWHERE)
+    _create(path, comment + yaml_text.dump(content), _ELSEWHERE)
 
 
 def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess, warn: Callable[[str], None]) -> Path:
@@ -97,7 +97,7 @@ def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess, warn: C
             return path
     config, source = access.config, str(cluster_file.absolute())
     content = fleet_kubeconfig.with_context({}, config, config.cluster, str(path), access.cluster_id, source)
-    _create(path, render.dump(content), "`kubeboot kubeconfig --config FILE` prints it")
+    _create(path, yaml_text.dump(content), "`kubeboot kubeconfig --config FILE` prints it")
     for saved, other in _read_entries(cluster_file):
         if saved.link.id != access.cluster_id and saved_identity.is_linked(saved.link, cluster_file):
             warn(f"{saved.path} leads to another cluster, at {other.server}; for this cluster, use {path}")
@@ -125,7 +125,7 @@ def _read_entries(
 ) -> Iterator[tuple[saved_identity.SavedKubeconfig, kubeconfig.Kubeconfig]]:
     for saved in saved_identity.find_kubeconfigs(cluster_file):
         with contextlib.suppress(ValueError):  # The user has renamed the context or changed its credentials.
-            yield saved, kubeconfig.decode(render.dump({**saved.document, "current-context": saved.name}))
+            yield saved, kubeconfig.decode(yaml_text.dump({**saved.document, "current-context": saved.name}))
 
 
 def newest_group(cluster_file: Path, authority: bytes) -> str:

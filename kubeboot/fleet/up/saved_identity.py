@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render, user_files
+from kubeboot import errors, user_files, yaml_text
 from kubeboot.actions.machine import user_kubeconfig
 from kubeboot.actions.machine.cluster_access import MAX_KUBECONFIG
 from kubeboot.actions.machine.user_kubeconfig import Link
@@ -34,7 +34,7 @@ def find_kubeconfigs(cluster_file: Path) -> Iterator[SavedKubeconfig]:
     for path in sorted(paths, key=lambda path: (len(path.name), path.name)):
         with contextlib.suppress(OSError, ValueError, TypeError, KeyError):
             if re.fullmatch(r"kubeconfig(-\d+)?", path.name) and path.is_file():
-                document = render.load_untrusted(user_files.read_text(path, MAX_KUBECONFIG))
+                document = yaml_text.load_untrusted(user_files.read_text(path, MAX_KUBECONFIG))
                 for row in document["clusters"]:
                     if (link := user_kubeconfig.read_link(row["cluster"])).id:
                         yield SavedKubeconfig(path, row["name"], link, document)
@@ -53,13 +53,13 @@ def retire_kubeconfigs(cluster_file: Path, cluster_id: str) -> None:
             link = dataclasses.replace(each.link, retired=True)
             row["cluster"] = user_kubeconfig.with_link(row["cluster"], link)
             with contextlib.suppress(OSError):
-                user_files.replace(each.path, render.dump(each.document).encode(), user_files.SECRET)
+                user_files.replace(each.path, yaml_text.dump(each.document).encode(), user_files.SECRET)
 
 
 def write_kubeconfig(path: Path, document: Mapping[str, Any]) -> None:
     """Replace a saved kubeconfig."""
     try:
-        user_files.replace(path, render.dump(document).encode(), user_files.SECRET)
+        user_files.replace(path, yaml_text.dump(document).encode(), user_files.SECRET)
     except OSError as error:
         raise errors.KubebootError(
             f"{path} cannot be updated: {(error.strerror or str(error)).lower()}",

@@ -7,7 +7,7 @@ import functools
 import itertools
 from collections.abc import Callable, Iterable, Iterator
 
-from kubeboot import clocks, read_only, render
+from kubeboot import clocks, read_only, yaml_text
 from kubeboot.actions.setup import preflight
 from kubeboot.actions.status import status
 from kubeboot.components.cluster.addons import WORKLOADS
@@ -283,13 +283,13 @@ class _MachineChecks:
             return
         patches = user_patches.for_target(self.spec, user_patches.KUBELET)
         try:
-            found = render.load_untrusted(data.decode(errors="replace"))
+            found = yaml_text.load_untrusted(data.decode(errors="replace"))
             shared = kubelet_service.patched_config(self.kubelets, patches)
             applied = self.stored.placed(
                 stored_pools.parse_record(self.task.machine.facts.pool_record).placement
             )
             node = dataclasses.replace(node, pools=pools.resolve(applied, node.role))
-            expected = render.load(kubelet_service.pooled_config(shared, applied, node))
+            expected = yaml_text.load(kubelet_service.pooled_config(shared, applied, node))
             fields = changed_fields(expected, found)
         except (ValueError, TypeError):
             return  # damaged: the kubelet does not run with it either

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.kube.clients import http, plugin_policy
 from kubeboot.kube.clients.http import Credentials, Endpoint
 from kubeboot.paths import KUBERNETES_DIR
@@ -162,7 +162,7 @@ def _parse(output: bytes, api_version: str) -> tuple[Credentials, datetime.datet
 
 def _read_status(output: bytes, api_version: str) -> Mapping[str, Any]:
     try:
-        document = http.json_object(output) or render.load_untrusted(output)
+        document = http.json_object(output) or yaml_text.load_untrusted(output)
     except ValueError:
         document = None
     if not isinstance(document, Mapping) or document.get("kind", _KIND) != _KIND:

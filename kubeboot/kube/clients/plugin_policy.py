@@ -9,7 +9,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot import render, user_files
+from kubeboot import user_files, yaml_text
 
 _API_VERSIONS = ("kubectl.config.k8s.io/v1beta1", "kubectl.config.k8s.io/v1alpha1")
 _MAX_BYTES = 1 << 20
@@ -39,8 +39,8 @@ def find_objection(command: str, home: str) -> str | None:
 def _read(path: str) -> Mapping[str, Any]:
     """Return the first document that kubectl understands."""
     data = user_files.read_text(path, _MAX_BYTES)
-    render.check_size(data)
-    documents = render.load_all(data)
+    yaml_text.check_size(data)
+    documents = yaml_text.load_all(data)
     for each in documents:
         match each:
             case {"kind": "Preference", "apiVersion": version} if version in _API_VERSIONS:

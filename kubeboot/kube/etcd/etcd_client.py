@@ -30,7 +30,7 @@ from kubeboot.kube.etcd.etcd_api import (
 )
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.pki import build, pem, profiles
-from kubeboot.render import to_base64
+from kubeboot.yaml_text import to_base64
 
 REQUEST_TIMEOUT = 5.0
 _STATUS = "/v3/maintenance/status"

@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import pydantic
 
-from kubeboot import clocks, errors, malformed, read_only, render
+from kubeboot import clocks, errors, malformed, read_only, yaml_text
 from kubeboot.config import stored_pools
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import administrators, rbac
@@ -219,9 +219,9 @@ def _value(config_map: Object | None, name: str, key: str) -> str:
 def parse_spec(text: str, source: str, pools: str = "") -> ClusterSpec:
     """Parse a stored spec. It was validated when it was written, so the rules for input do not run again."""
     try:
-        fields = documents.stored_settings(_without_local_fields(dict(render.load_untrusted(text))))
+        fields = documents.stored_settings(_without_local_fields(dict(yaml_text.load_untrusted(text))))
         spec = ClusterSpec.model_validate_json(json.dumps(fields), by_alias=True, by_name=False)
-        section = stored_pools.parse(render.load_untrusted(pools)) if pools else None
+        section = stored_pools.parse(yaml_text.load_untrusted(pools)) if pools else None
         return spec.model_copy(update={"pools": section}) if section else spec
     except malformed.SYMPTOMS as error:
         raise errors.ConfigInvalid(

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config import derived, own_address, versions
 from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
@@ -51,7 +51,7 @@ _KNOWS_P384, _KNOWS_HTTP_ENDPOINTS = 34, 35
 
 def kubeadm_config(spec: ClusterSpec, control_plane: str) -> Object:
     """Return ConfigMap kubeadm-config. It disables kube-proxy and CoreDNS, because kubeboot manages them."""
-    data = {KUBEADM_KEY: render.dump(cluster_configuration(without_values(spec), control_plane))}
+    data = {KUBEADM_KEY: yaml_text.dump(cluster_configuration(without_values(spec), control_plane))}
     return _config_map(KUBEADM, KUBE_SYSTEM, data)
 
 
@@ -62,7 +62,7 @@ def is_by_kubeadm(config: Object | None) -> bool:
         return True
     text = str(((config or {}).get("data") or {}).get(KUBEADM_KEY, ""))
     try:
-        settings = render.load_untrusted(text) or {}
+        settings = yaml_text.load_untrusted(text) or {}
         return bool(text) and not all((settings.get(name) or {}).get("disabled") for name in ("dns", "proxy"))
     except (ValueError, AttributeError):
         return False
@@ -97,7 +97,7 @@ def cluster_configuration(spec: ClusterSpec, control_plane: str) -> dict[str, An
 
 def kubelet_config(config: Mapping[str, Any]) -> Object:
     """Return ConfigMap kubelet-config, with the annotation that shows kubeadm that no user has edited it."""
-    data = {KUBELET_KEY: render.dump(config)}
+    data = {KUBELET_KEY: yaml_text.dump(config)}
     digest = hashlib.sha256(data[KUBELET_KEY].encode()).hexdigest()
     return _config_map(KUBELET, KUBE_SYSTEM, data, {_HASH_ANNOTATION: f"sha256:{digest}"})
 
@@ -116,7 +116,7 @@ def kubeboot_config(spec: ClusterSpec, control_plane: str) -> Object:
     return _config_map(
         KUBEBOOT,
         KUBE_SYSTEM,
-        {KUBEBOOT_KEY: render.dump(cluster_document(without_values(spec), control_plane))},
+        {KUBEBOOT_KEY: yaml_text.dump(cluster_document(without_values(spec), control_plane))},
     )
 
 

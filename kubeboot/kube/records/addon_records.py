@@ -18,7 +18,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
-from kubeboot import read_only, render
+from kubeboot import read_only, yaml_text
 from kubeboot.config import built_in_kinds, url_credentials
 from kubeboot.config.addon_stores import RESTRICTED, STORES
 from kubeboot.config.addons import ENABLED, MANAGED, MANAGER, Addon
@@ -26,7 +26,7 @@ from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object, get_if_allowed
 from kubeboot.migrations import documents
-from kubeboot.render import to_base64
+from kubeboot.yaml_text import to_base64
 
 LABEL = "kubeboot.io/addon"
 _PREFIX = "kubeboot-addon-"
@@ -104,11 +104,11 @@ class Record:
     def _content(self) -> Mapping[str, str | bytes]:
         """The texts by their keys; long ones are packed."""
         texts = {
-            _OPTIONS: render.dump(self.options),
+            _OPTIONS: yaml_text.dump(self.options),
             _OBJECTS: "".join(f"{_line(key)}\n" for key in self.objects),
         }
         if self.own is not None:
-            texts[_OWN] = render.dump(self.own.model_dump())
+            texts[_OWN] = yaml_text.dump(self.own.model_dump())
         return {name: _pack(text) if len(text) > _MAX_TEXT else text for name, text in texts.items()}
 
     def size_problem(self) -> str | None:
@@ -124,7 +124,7 @@ class Record:
         if self.has_secrets:
             built_in = {} if self.own else self.options
             public = {name: value for name, value in built_in.items() if not url_credentials.are_in(value)}
-            options = render.dump(public if self.enabled else {ENABLED: False})
+            options = yaml_text.dump(public if self.enabled else {ENABLED: False})
             content = {_OPTIONS: options, _OBJECTS: content[_OBJECTS], _CONTINUED_IN: f"{_PREFIX}{self.name}"}
         if _is_open_store(self.name, self.options) and not self.is_unconfirmed:
             content = {**content, _CONFIRMED: "requested"}
@@ -156,7 +156,7 @@ class Record:
         own = _parse_template(data[_OWN]) if data.get(_OWN) else None
         objects = tuple(_key(line) for line in data.get(_OBJECTS, "").splitlines())
         name = str(config_map["metadata"]["name"]).removeprefix(_PREFIX)
-        options = render.load(data.get(_OPTIONS, "")) or {}
+        options = yaml_text.load(data.get(_OPTIONS, "")) or {}
         has_secrets = bool(data.get(_CONTINUED_IN))
         is_unconfirmed = _is_open_store(name, options) and _CONFIRMED not in data
         handover = data.get(_MANAGER, ""), tuple(data.get(_HOLDERS, "").split())
@@ -179,7 +179,7 @@ def _is_open_store(name: str, options: Mapping[str, Any]) -> bool:
 
 @functools.lru_cache(4)
 def _parse_template(text: str) -> AddonTemplate:
-    return AddonTemplate.model_validate(render.load(text))
+    return AddonTemplate.model_validate(yaml_text.load(text))
 
 
 def _pack(text: str) -> bytes:

@@ -12,7 +12,7 @@ import json
 from kubeboot import errors, malformed
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api, ApiView
-from kubeboot.render import to_base64
+from kubeboot.yaml_text import to_base64
 
 Paths = frozenset[tuple[str, ...]]
 

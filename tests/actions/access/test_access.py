@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import clocks, render
+from kubeboot import clocks, yaml_text
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, kubeconfig, pem, profiles
 from tests.cli.test_dry_run import UP, prepared
@@ -46,7 +46,7 @@ def test_the_kubeconfig_has_a_unique_user_without_groups(centre: DataCentre) -> 
     [certificate] = pem.certificates(kubeconfig.decode(printed.out).certificate)
     assert certificate.subject.rfc4514_string() == f"CN={listed['user']}"
     assert 7100 < (certificate.not_valid_after_utc - clocks.utc_now()).total_seconds() <= 7200
-    assert render.load(printed.out)["contexts"][0]["context"]["namespace"] == "default"
+    assert yaml_text.load(printed.out)["contexts"][0]["context"]["namespace"] == "default"
     assert printed.err.startswith(f"{listed['id']} has the role view in the namespace default until ")
     assert store.get("rolebindings", f"default/{listed['user']}")["roleRef"]["kind"] == "ClusterRole"
     assert store.get("certificatesigningrequests", listed["user"]) is None

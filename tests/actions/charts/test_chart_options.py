@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.charts import import_chart
 from kubeboot.actions.charts.import_chart import ImportOptions
 from kubeboot.components.optional_addons import objects
@@ -72,7 +72,7 @@ def import_with(*options: str) -> None:
 
 def made(**options: object) -> Mapping[str, Object]:
     """Return the addon's objects by kind, loaded from its files."""
-    description = render.load(Path("addons/shop/addon.yaml").read_text())
+    description = yaml_text.load(Path("addons/shop/addon.yaml").read_text())
     files = AddonTemplate(description=description, objects=Path("addons/shop/objects.yaml.j2").read_text())
     spec = ClusterSpec(addons={"shop": options})
     return {obj["kind"]: obj for obj in objects.load(addons.parse("shop", files), spec, {})}

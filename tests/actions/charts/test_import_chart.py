@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.charts import import_chart
 from kubeboot.actions.charts.helm import Chart
 from kubeboot.actions.charts.import_chart import ImportOptions
@@ -111,7 +111,7 @@ def test_a_chart_becomes_an_addon_with_the_same_objects(helm: Path) -> None:
     assert done.jobs == ("Job shop/migrate",)
     assert done.secrets == ("Secret shop/password",)
 
-    description = render.load((done.directory / "addon.yaml").read_text())
+    description = yaml_text.load((done.directory / "addon.yaml").read_text())
     assert description["images"] == {
         "web": "registry.example.org:5000/shop/web:2",
         "nginx": "docker.io/library/nginx:1.29.1",

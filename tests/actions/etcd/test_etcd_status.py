@@ -12,8 +12,7 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions.etcd import local, repair, status
-from kubeboot.actions.etcd import member as etcd_member
+from kubeboot.actions.etcd import dedicated, local, repair, status
 from kubeboot.actions.options import EtcdRepairResult, EtcdSnapshot
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.local_member import LocalMember, Note
@@ -236,7 +235,7 @@ def test_an_unfinished_repair_is_finished_before_another() -> None:
 def test_an_even_number_of_voting_members_causes_a_warning(count: int, warns: bool) -> None:
     said: list[object] = []
     found = FakeEtcd(*(member(n) for n in range(1, count + 1)), member(9, learner=True))
-    assert etcd_member.warn_if_even(found, said.append, ": join one more") == count
+    assert dedicated.warn_if_even(found, said.append, ": join one more") == count
     bears = (count - 1) // 2
     text = f"etcd has {count} members, of which {bears} can fail: join one more"
     assert said == ([Notice("warning", text)] if warns else [])

@@ -9,7 +9,7 @@ import shlex
 import signal
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.variants import long
 
@@ -78,7 +78,7 @@ class Scene:
     def follow(self, protection: str) -> None:
         """Do what the text of the first warning says."""
         message = self.warnings[protection][0]["message"]
-        settings = render.load("\n".join(re.findall(r"`(\w+: [^`]*)`", message))) or {}
+        settings = yaml_text.load("\n".join(re.findall(r"`(\w+: [^`]*)`", message))) or {}
         for command in self.warnings[protection][0]["commands"]:
             line = command.partition("kubeboot ")[2]
             if command.startswith("kubectl "):

@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.doctor import examination
 from kubeboot.actions.machine import artifact_source
 from kubeboot.components.kubelet import certificate
@@ -62,7 +62,7 @@ def a_cluster(text: str = OWN) -> World:
 
 def flags(world: World, pod: str) -> list[str]:
     data = world.host.files[f"{MANIFEST_DIR}/{pod}.yaml"].data
-    return [str(word) for word in render.load(data)["spec"]["containers"][0]["command"]]
+    return [str(word) for word in yaml_text.load(data)["spec"]["containers"][0]["command"]]
 
 
 def unchanged(world: World, type_it: Callable[[], Any]) -> errors.KubebootError:
@@ -125,7 +125,7 @@ def test_init_repairs_the_kubelet_certificate_of_a_control_plane_after_a_power_l
 def test_given_settings_change_and_the_others_are_kept() -> None:
     world = a_cluster()
     type_init(world, "kubelet: {imageGCHighThresholdPercent: 90}\nnode: {labels: {rack: a}}")
-    config = render.load(world.host.files["/var/lib/kubelet/config.yaml"].data)
+    config = yaml_text.load(world.host.files["/var/lib/kubelet/config.yaml"].data)
     assert (config["maxPods"], config["imageGCHighThresholdPercent"]) == (60, 90)
     assert "--cluster-cidr=10.50.0.0/16" in flags(world, "kube-controller-manager")
     labels = world.api.get("v1", "Node", "first")["metadata"]["labels"]  # type: ignore[index]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import clocks, render
+from kubeboot import clocks, yaml_text
 from tests.fakes.datacentre.centre import DataCentre, Result
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -21,7 +21,9 @@ OTHERS = {"cp-2": "control-plane", "cp-3": "control-plane", "w-1": "worker"}
 
 def boot(centre: DataCentre, name: str, role: str, flags: str = "") -> Result:
     """Do what the user data's script does."""
-    for file in render.load(Path(centre.directory, "user-data", f"{role}.yaml").read_text())["write_files"]:
+    for file in yaml_text.load(Path(centre.directory, "user-data", f"{role}.yaml").read_text())[
+        "write_files"
+    ]:
         base = Path(file["path"]).name
         centre.write(base, file["content"])
         path = f"/etc/kubernetes/pki/{base}" if base.startswith("ca.") else file["path"]

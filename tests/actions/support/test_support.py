@@ -21,7 +21,7 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kubeboot import errors, installation, log, render
+from kubeboot import errors, installation, log, templating, yaml_text
 from kubeboot.actions.support import archive, redact, secret_values, sources
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import StepFinished
@@ -276,11 +276,11 @@ WRITTEN: dict[str, Callable[[str], str]] = {
     "json": lambda secret: json.dumps({"password": secret, "a": 1}),
     "json-lines": lambda secret: json.dumps({"a": {"password": secret}}, indent=1, ensure_ascii=False),
     "json-in-json": lambda secret: _nested({"a": 1, "clientSecret": secret, "b": 2}),
-    "yaml": lambda secret: render.dump({"a": [{"password": secret, "b": 1}]}),
+    "yaml": lambda secret: yaml_text.dump({"a": [{"password": secret, "b": 1}]}),
     "yaml-flow": lambda secret: _flow({"a": {"token": secret, "b": 1}}),
-    "yaml-variables": lambda secret: render.dump({"x": [{"name": "DB_PASSWORD", "value": secret}]}),
+    "yaml-variables": lambda secret: yaml_text.dump({"x": [{"name": "DB_PASSWORD", "value": secret}]}),
     "json-variables": lambda secret: json.dumps([{"name": "DB_PASSWORD", "value": secret}]),
-    "toml": lambda secret: f"a = 1\npassword = {render.toml_string(secret)}\n",
+    "toml": lambda secret: f"a = 1\npassword = {templating.toml_string(secret)}\n",
     "option": lambda secret: f"run --password={shlex.quote(secret)} --b",
     "option-and-value": lambda secret: f"run --password {shlex.quote(secret)} --b",
     "arguments": lambda secret: json.dumps(["run", "--token", secret, f"--password={secret}", "b"]),
@@ -313,7 +313,9 @@ def test_a_secret_is_redacted_completely_whatever_characters_it_contains(
 def test_a_known_secret_is_redacted_in_every_quoting_style(password: str) -> None:
     host = FakeHost()
     _put(
-        host, "/etc/kubeboot/cluster.yaml", render.dump({"password": password, "env": {"A": "/etc/kubeboot"}})
+        host,
+        "/etc/kubeboot/cluster.yaml",
+        yaml_text.dump({"password": password, "env": {"A": "/etc/kubeboot"}}),
     )
     cleaner = redact.Cleaner(host)
     for written in (str, json.dumps, repr, shlex.quote, lambda text: json.dumps(json.dumps(text))):
@@ -363,8 +365,8 @@ def test_an_addon_option_is_hidden_unless_it_is_declared_as_not_secret(declared:
         },
         "addonTemplates": {"inline": inline} if declared == "inline" else {"directory": declared},
     }
-    _put(host, "/etc/kubeboot/cluster.yaml", render.dump(config))
-    _put(host, "/etc/kubeboot/addons/shop/addon.yaml", render.dump(_LICENSED))
+    _put(host, "/etc/kubeboot/cluster.yaml", yaml_text.dump(config))
+    _put(host, "/etc/kubeboot/addons/shop/addon.yaml", yaml_text.dump(_LICENSED))
     _put(host, _POD_LOG, "started with canary-value")
     parts, problems = archive.collect_parts(host, _api(), AT)
     assert ([name for name, text in parts.items() if "canary" in text], problems) == ([], [])
@@ -376,7 +378,7 @@ def test_an_addon_option_is_hidden_unless_it_is_declared_as_not_secret(declared:
 def test_secret_manifests_and_unknown_files_are_not_packed(path: str) -> None:
     host, encoded = FakeHost(), base64.b64encode(b"canary-data").decode()
     secret = {"kind": "Secret", "data": {"name": encoded}, "stringData": {"url": "canary-text"}}
-    _put(host, f"/etc/{path}", render.dump_all([secret, {"kind": "List", "items": [secret]}]))
+    _put(host, f"/etc/{path}", yaml_text.dump_all([secret, {"kind": "List", "items": [secret]}]))
     _put(host, "/etc/kubeboot/values.yaml", "licence: canary-of-a-chart")
     parts, _ = archive.collect_parts(host, _api(), AT)
     assert [name for name, text in parts.items() if "canary" in text or encoded in text] == []
@@ -415,7 +417,7 @@ def test_a_malformed_configuration_reveals_nothing(text: str) -> None:
 )
 def test_a_setting_that_is_not_public_is_in_no_part(path: str, settings: dict[str, Any]) -> None:
     host = FakeHost()
-    _put(host, f"/etc/{path}", render.dump({**settings, "clusterName": "workshop"}))
+    _put(host, f"/etc/{path}", yaml_text.dump({**settings, "clusterName": "workshop"}))
     _put(host, _POD_LOG, f"workshop refuses canary-1: {json.dumps(settings)}")
     parts, problems = archive.collect_parts(host, _api(), AT)
     assert ([name for name, text in parts.items() if "canary" in text], problems) == ([], [])
@@ -426,7 +428,7 @@ def test_the_documents_of_kubeadm_are_understood() -> None:
     host, argument = FakeHost(), {"name": "licence", "value": "canary-1"}
     registration = {"name": "worker-1", "kubeletExtraArgs": [argument]}
     document = {"apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "InitConfiguration"}
-    _put(host, "/etc/kubeboot/cluster.yaml", render.dump({**document, "nodeRegistration": registration}))
+    _put(host, "/etc/kubeboot/cluster.yaml", yaml_text.dump({**document, "nodeRegistration": registration}))
     _put(host, _POD_LOG, "worker-1 has canary-1")
     assert archive.collect_parts(host, _api(), AT)[0][f"files{_POD_LOG}"] == "worker-1 has ***"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.config.spec import Argument, ClusterSpec
 from kubeboot.engine.plan import Plan, predecessors
 from kubeboot.engine.step import CLUSTER, Later
@@ -65,7 +65,7 @@ def test_a_joining_machine_reads_the_published_cluster_settings() -> None:
     assert found.spec == spec.model_copy(update={"control_plane_endpoint": WHERE, "node": ClusterSpec().node})
     assert found.control_planes == (("10.0.0.11", 6443), ("10.0.0.12", 6443))
     assert found.version == "v1.37.3"
-    assert render.load(found.kubelet_config) == {"kind": "KubeletConfiguration"}
+    assert yaml_text.load(found.kubelet_config) == {"kind": "KubeletConfiguration"}
 
 
 def slice_of(*addresses: str) -> Object:

@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.components.cluster.default_rbac import RestoreDefaults
 from kubeboot.components.control_plane import control_plane_pods, static_pod
@@ -135,7 +135,7 @@ def test_a_dry_run_on_an_empty_machine_shows_the_digest_as_unknown() -> None:
 def test_only_trust_directories_of_the_machine_are_mounted() -> None:
     host, step = machine(), all_steps()["control-plane/kube-apiserver"]
     contract.converges(step, host)
-    volumes = render.load(host.files[MANIFEST].data)["spec"]["volumes"]
+    volumes = yaml_text.load(host.files[MANIFEST].data)["spec"]["volumes"]
     assert {v["name"] for v in volumes} == {"ca-certs", "k8s-certs"}
 
 
@@ -164,7 +164,7 @@ def test_a_larger_timeout_scale_extends_the_startup_probe_and_a_smaller_one_keep
 
 def allowed(host: FakeHost, step: static_pod.EnsureStaticPod) -> int:
     """Return the number of seconds that the written manifest allows its process for startup."""
-    [container] = render.load(host.files[step.pod.path].data)["spec"]["containers"]
+    [container] = yaml_text.load(host.files[step.pod.path].data)["spec"]["containers"]
     probe = container["startupProbe"]
     return int(probe["failureThreshold"] * probe["periodSeconds"])
 
@@ -186,7 +186,9 @@ def test_the_rbac_wait_finishes_at_the_first_role_even_if_the_api_server_is_not_
 
 
 def annotation(host: FakeHost) -> str:
-    value: str = render.load(host.files[MANIFEST].data)["metadata"]["annotations"][restarts.INPUTS_ANNOTATION]
+    value: str = yaml_text.load(host.files[MANIFEST].data)["metadata"]["annotations"][
+        restarts.INPUTS_ANNOTATION
+    ]
     return value
 
 
@@ -265,7 +267,7 @@ def test_a_process_of_the_old_manifest_is_not_mistaken_for_the_new_one(
         new = mirror(annotation(host))
         new["metadata"]["annotations"]["kubernetes.io/config.hash"] = pod  # type: ignore[index]
         api.put(new)
-    command = render.load(host.read(restarts.API_SERVER) or b"")["spec"]["containers"][0]["command"]
+    command = yaml_text.load(host.read(restarts.API_SERVER) or b"")["spec"]["containers"][0]["command"]
     command += ["--v=2"] if process == OLD else []
     host.process_table[7] = Process(7, "kube-apiserver", f"/kubepods-pod{process}.slice/x", tuple(command))
     assert (ApiServerReady("cp-1").unmet_reason(view(host, api), Values()) is None) == is_ready

@@ -7,7 +7,7 @@ import datetime
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import shared_certs
@@ -45,7 +45,7 @@ def test_the_encryption_config_step_converges_and_is_undone(step: shared_certs.E
 
 
 def test_a_new_key_encrypts_secrets_and_unencrypted_data_stays_readable() -> None:
-    [entry] = render.load(shared_certs.new_encryption_config())["resources"]
+    [entry] = yaml_text.load(shared_certs.new_encryption_config())["resources"]
     first, last = entry["providers"]
     [key] = first["secretbox"]["keys"]
     assert entry["resources"] == ["secrets"] and last == {"identity": {}}

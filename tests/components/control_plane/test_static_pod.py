@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.config.spec import Argument, Component, Variable
@@ -32,7 +32,7 @@ def manifest(*values: str) -> tuple[list[str], list[str]]:
     )
     words = static_pod.build_command("etcd", (), component.extra_args)
     pod = StaticPod("etcd", "x", words, 0, (), (), (("cpu", "1m"),), ())
-    found = render.load(static_pod.with_user_settings(pod, component).render(""))["spec"]["containers"][0]
+    found = yaml_text.load(static_pod.with_user_settings(pod, component).render(""))["spec"]["containers"][0]
     written = [word.removeprefix("--a=") for word in found["command"][1:]]
     return written, [variable["value"] for variable in found["env"]]
 

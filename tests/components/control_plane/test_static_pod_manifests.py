@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd
@@ -74,7 +74,7 @@ def pod(name: str, spec: ClusterSpec = SPEC, node: NodeSettings = NODE) -> Stati
 
 
 def manifest(found: StaticPod, present: tuple[str, ...] = DEBIAN) -> dict[str, Any]:
-    loaded: dict[str, Any] = render.load(found.render("0" * 32, present))
+    loaded: dict[str, Any] = yaml_text.load(found.render("0" * 32, present))
     return loaded
 
 
@@ -85,7 +85,7 @@ def container(found: StaticPod) -> dict[str, Any]:
 
 @pytest.mark.parametrize("name", COMPONENTS)
 def test_the_manifest_matches_kubeadms_except_for_explained_differences(name: str) -> None:
-    theirs = render.load((GOLDEN / f"{name}.yaml").read_text())
+    theirs = yaml_text.load((GOLDEN / f"{name}.yaml").read_text())
     theirs.pop("status")
     reasons = REASONS | OWN_REASONS.get(name, {})
     manifest_diff.explained(manifest_diff.differences(theirs, manifest(pod(name))), reasons)
@@ -93,7 +93,7 @@ def test_the_manifest_matches_kubeadms_except_for_explained_differences(name: st
 
 @pytest.mark.parametrize("name", COMPONENTS)
 def test_the_command_line_matches_kubeadms_except_for_tuned_flags(name: str) -> None:
-    theirs = render.load((GOLDEN / f"{name}.yaml").read_text())
+    theirs = yaml_text.load((GOLDEN / f"{name}.yaml").read_text())
     more = TUNED.get(name, set())
     ours = [word for word in pod(name).command if word not in more]
     assert ours == theirs["spec"]["containers"][0]["command"]
@@ -250,7 +250,9 @@ def another_value(annotation: Any, default: object) -> object:
 
 def test_kubeadm_config_has_every_flag_that_kubeadm_does_not_set_itself() -> None:
     """`kubeadm upgrade` writes the manifests again, from its own flags and those of the ConfigMap."""
-    kubeadms = {name: flag_names(render.load((GOLDEN / f"{name}.yaml").read_text())) for name in COMPONENTS}
+    kubeadms = {
+        name: flag_names(yaml_text.load((GOLDEN / f"{name}.yaml").read_text())) for name in COMPONENTS
+    }
     hardened = SPEC.model_copy(update={"profile": "hardened"})
     for spec in (*with_one_field_changed(SPEC), *with_one_field_changed(hardened)):
         assert isinstance(spec, ClusterSpec)

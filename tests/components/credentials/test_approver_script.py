@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.name import _ASN1Type as StringType
 from cryptography.x509.oid import AttributeOID, ExtendedKeyUsageOID, NameOID, ObjectIdentifier
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.credentials import certificate_approver
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -498,7 +498,7 @@ def test_only_the_events_that_need_action_wake_the_approver() -> None:
     events = b"".join(
         watch_event(kind, signer, status) for signer in (client, serving) for kind, status in life
     )
-    pattern = render.read("approver/watch.sh").partition("events='")[2].partition("'")[0]
+    pattern = templating.read("approver/watch.sh").partition("events='")[2].partition("'")[0]
     matched = subprocess.run(("grep", "-E", pattern), input=events, capture_output=True, check=True).stdout
     assert matched == watch_event("MODIFIED", client, issued) + watch_event("ADDED", serving, {})
 

@@ -10,7 +10,7 @@ from typing import Literal
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
 from kubeboot.config import spec as config_spec
@@ -245,9 +245,9 @@ def test_the_mode_of_an_exposed_file_is_corrected(done: FakeHost, name: str) -> 
 
 
 def test_contexts_that_an_administrator_added_are_left_alone(done: FakeHost) -> None:
-    data = render.load(done.read(f"{ETC}/admin.conf") or b"")
+    data = yaml_text.load(done.read(f"{ETC}/admin.conf") or b"")
     data["contexts"].append({"name": "mine", "context": {"cluster": "kubernetes", "user": "me"}})
-    done.write(f"{ETC}/admin.conf", render.dump(data).encode(), 0o600)
+    done.write(f"{ETC}/admin.conf", yaml_text.dump(data).encode(), 0o600)
     assert check(done, steps()["kubeconfig/admin"]) == Ok()
 
 

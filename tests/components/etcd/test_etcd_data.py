@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.components.etcd import data, joining_member, stacked_etcd
 from kubeboot.config.node import NodeSettings
@@ -55,7 +55,7 @@ def member(*, content: tuple[str, ...] = ("member",), mounts: tuple[Mount, ...] 
 def test_the_pod_cannot_start_without_the_marker_file_in_the_data_directory() -> None:
     host = FakeHost("cp-1")
     apply(host, *(FIRST[name] for name in ("etcd/data-dir", "etcd/data-marker", "etcd/manifest")))
-    pod = render.load(host.files[MANIFEST].data)["spec"]
+    pod = yaml_text.load(host.files[MANIFEST].data)["spec"]
     (volume,) = (each["hostPath"] for each in pod["volumes"] if each["name"] == "etcd-data-marker")
     assert volume == {"path": data.LINK, "type": "File"}
     assert host.symlinks[data.LINK] == "/srv/etcd/kubeboot-marker" in host.files

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.removal.remove_node import find_removed_node
 from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.components.etcd import joining_member, learner
@@ -76,7 +76,7 @@ def members(etcd: FakeEtcd) -> Values:
 
 
 def command(host: FakeHost) -> dict[str, str]:
-    words = render.load(host.files[MANIFEST].data)["spec"]["containers"][0]["command"]
+    words = yaml_text.load(host.files[MANIFEST].data)["spec"]["containers"][0]["command"]
     return dict(word.removeprefix("--").partition("=")[::2] for word in words)
 
 

@@ -8,8 +8,9 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import clocks, errors, render
+from kubeboot import clocks, errors, yaml_text
 from kubeboot.actions.doctor.etcd_machine import is_etcd_machine
+from kubeboot.actions.etcd import dedicated
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.options import EtcdMachineResult
 from kubeboot.actions.removal import leave_cluster
@@ -90,12 +91,12 @@ def test_the_kubelet_runs_in_standalone_mode() -> None:
 
 def a_machine(**command: str) -> FakeHost:
     host = FakeHost("etcd-2")
-    host.files[etcd_machine.DESCRIPTION] = File(render.dump(etcd_access.shared_settings(SPEC)).encode())
+    host.files[etcd_machine.DESCRIPTION] = File(yaml_text.dump(etcd_access.shared_settings(SPEC)).encode())
     host.files["/etc/kubernetes/pki/etcd/ca.crt"] = File(CA.certificate)
     host.files["/etc/kubernetes/pki/etcd/ca.key"] = File(CA.key)
     words = ["etcd", *(f"--{name.replace('_', '-')}={value}" for name, value in command.items())]
     manifest = {"spec": {"containers": [{"command": words}]}}
-    host.files["/etc/kubernetes/manifests/etcd.yaml"] = File(render.dump(manifest).encode())
+    host.files["/etc/kubernetes/manifests/etcd.yaml"] = File(yaml_text.dump(manifest).encode())
     return host
 
 
@@ -114,7 +115,7 @@ def test_the_initial_peers_are_read_from_the_manifest_without_etcd() -> None:
 @pytest.fixture
 def etcd() -> FakeEtcd:
     found = FakeEtcd(member(1), member(2), member(3, learner=True))
-    with mock.patch.object(etcd_member, "connect", lambda *_: found):
+    with mock.patch.object(dedicated, "connect", lambda *_: found):
         yield found
 
 

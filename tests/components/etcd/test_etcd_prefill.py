@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.components.etcd import data, joining_member, learner, prefill
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
@@ -49,10 +49,10 @@ def a_machine() -> FakeHost:
 
 
 def patched(host: FakeHost, container: dict[str, Any], pod: dict[str, Any]) -> None:
-    found = render.load(host.files[MANIFEST].data)
+    found = yaml_text.load(host.files[MANIFEST].data)
     found["spec"] |= pod
     found["spec"]["containers"][0] |= container
-    host.write(MANIFEST, render.dump(found).encode())
+    host.write(MANIFEST, yaml_text.dump(found).encode())
 
 
 def look(host: FakeHost) -> str | None:
@@ -79,7 +79,7 @@ def test_the_copy_runs_the_manifests_command_until_etcd_is_ready_and_is_cleaned_
     COPY.apply(on(host), Values())
     assert COPY.check(on(host).view, Values()) == Ok()
     (process,) = (p for p in host.processes() if p.name == "etcd")
-    said = render.load(host.files[MANIFEST].data)["spec"]["containers"][0]
+    said = yaml_text.load(host.files[MANIFEST].data)["spec"]["containers"][0]
     assert list(process.cmdline) == said["command"]
     assert "refused" in str(look(host))
     takes_part(host, 200)
@@ -113,10 +113,10 @@ def wants(container: dict[str, Any], pod: dict[str, Any]) -> Callable[[FakeHost]
     """Return a function that patches the etcd manifest with these fields."""
 
     def change(host: FakeHost) -> None:
-        found = render.load(host.files[MANIFEST].data)
+        found = yaml_text.load(host.files[MANIFEST].data)
         found["spec"] |= pod
         found["spec"]["containers"][0] |= container
-        host.write(MANIFEST, render.dump(found).encode())
+        host.write(MANIFEST, yaml_text.dump(found).encode())
 
     return change
 

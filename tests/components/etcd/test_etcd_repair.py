@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, render, timeouts
+from kubeboot import errors, timeouts, yaml_text
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import data, local_member, repair, stacked_etcd
@@ -303,7 +303,7 @@ def test_data_that_an_abandoned_restore_prepared_is_not_used() -> None:
 
 def test_with_force_flag_appends_only_the_force_new_cluster_flag() -> None:
     text = local_member.with_force_flag(MANIFEST)
-    words = render.load(text)["spec"]["containers"][0]["command"]
+    words = yaml_text.load(text)["spec"]["containers"][0]["command"]
     assert words[:-1] == list(POD.command) and words[-1] == FORCE_FLAG
 
 

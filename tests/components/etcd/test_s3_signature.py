@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 from tests.fakes import s3
 
 pytestmark = pytest.mark.needs("linux")
@@ -51,7 +51,7 @@ def run(command: str, *arguments: str, secret: str = SECRET, token: str = "") ->
     )
     Path("credentials").write_text("\n".join(lines))
     server = {"url": "https://s3.invalid/bucket", "host": "s3.invalid", "path": "/bucket", "ca": ""}
-    script = render.template(
+    script = templating.template(
         "etcd/upload.sh.j2", s3={**server, "region": "us-east-1", "credentials": "credentials"}
     )
     argv = ("sh", "-euc", f"{script}\n{FAKE_CURL}\n{command}", "sh", *arguments)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.kubelet import graceful_shutdown, kubelet_service
 from kubeboot.components.kubelet.graceful_shutdown import LOGIND_DROP_IN
 from kubeboot.config.node import NodeSettings
@@ -36,7 +36,7 @@ BY_THE_OWNER = b"[Login]\nInhibitDelayMaxSec=10\n"
 )
 def test_a_kubelet_with_a_grace_period_starts_after_the_step(config: dict[str, Any], is_needed: bool) -> None:
     source = FakeSource()
-    made = kubelet_service.steps(ClusterSpec(), NODE, source.catalog(), source, render.dump(config))
+    made = kubelet_service.steps(ClusterSpec(), NODE, source.catalog(), source, yaml_text.dump(config))
     steps = {step.id: step for step in made}
     assert ("kubelet/logind" in steps) == is_needed
     assert ("kubelet/logind" in steps[kubelet_service.SERVICE].requires) == is_needed

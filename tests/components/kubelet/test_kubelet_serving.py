@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.actions.setup import kubelet_verification
 from kubeboot.components.kubelet import config, kubelet_service, serving
 from kubeboot.components.kubelet.certificate import SERVER_LINK
@@ -115,10 +115,10 @@ def test_verification_is_not_enabled_without_nodes_or_against_the_configuration(
 def own_settings(node: NodeSettings, spec: ClusterSpec | None = None) -> dict[str, object]:
     """Return the serving certificate settings in a machine's kubelet drop-in."""
     spec = spec or ClusterSpec()
-    shared = render.dump(config.kubelet_config(spec))
+    shared = yaml_text.dump(config.kubelet_config(spec))
     steps = kubelet_service.steps(spec, node, FakeSource().catalog(), FakeSource(), shared)
     written = next(step for step in steps if step.id == "kubelet/node-config")
-    fields = render.load(written.data)  # type: ignore[attr-defined]
+    fields = yaml_text.load(written.data)  # type: ignore[attr-defined]
     return {name: fields[name] for name in ("serverTLSBootstrap", "tlsCertFile") if name in fields}
 
 

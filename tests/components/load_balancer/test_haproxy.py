@@ -7,7 +7,7 @@ import itertools
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, LoadBalancer
@@ -129,7 +129,7 @@ def test_the_haproxy_pods_declare_their_ports_for_the_scheduler() -> None:
     """The scheduler then keeps a host-network pod that declares the same port off these machines."""
     spec = ClusterSpec(load_balancer=LoadBalancer(port=9443))
     for node, address in ((NODE, None), (WORKER, "127.0.0.1")):
-        pod = render.load(haproxy.pod(spec, node, "x").render(""))
+        pod = yaml_text.load(haproxy.pod(spec, node, "x").render(""))
         declared = {p["containerPort"]: p.get("hostIP") for p in pod["spec"]["containers"][0]["ports"]}
         assert declared == {9443: address, 9444: None}
     (workload,) = [o for o in addon_objects("haproxy", spec) if o["kind"] == "DaemonSet"]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 
 pytestmark = [pytest.mark.sim, pytest.mark.needs("linux")]
 
@@ -26,7 +26,7 @@ class Machine:
     def __init__(self, place: Path, role: str = "backup") -> None:
         self.place, self.role, self.now = place, role, 1000
         self.settings: dict[str, str] = {}
-        self.script = render.read("haproxy/backends.sh")
+        self.script = templating.read("haproxy/backends.sh")
         for name in ("haproxy", "state", "bin"):
             (place / name).mkdir()
         (place / "haproxy/haproxy.base.cfg").write_text(BASE)
@@ -210,7 +210,7 @@ def test_a_load_balancer_renews_its_token_every_hour(
     os.utime(token, (at, at))
     settings = {"TOKEN": str(token), "TOKEN_HOURS": "24", "KUBECONFIG": "load-balancer.conf"}
     machine.settings = {f"KUBEBOOT_BACKENDS_{name}": value for name, value in settings.items()}
-    machine.script = render.read("haproxy/renew-token.sh")
+    machine.script = templating.read("haproxy/renew-token.sh")
     machine.run()
     assert (token.read_text() != "old") is renewed
     assert not list(tmp_path.glob("token.*"))

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.components.kubelet import config
 from kubeboot.components.load_balancer import haproxy, haproxy_kubeadm_nodes
@@ -74,7 +74,7 @@ def test_each_control_plane_adds_and_removes_its_own_server_line() -> None:
     assert list(servers(api)) == ["cp-2.server"]
 
 
-CLUSTER = ClusterFacts(b"", SPEC, render.dump({"kind": "K"}), (("192.0.2.11", 6443),), "v1.37.3")
+CLUSTER = ClusterFacts(b"", SPEC, yaml_text.dump({"kind": "K"}), (("192.0.2.11", 6443),), "v1.37.3")
 GIVEN = dict.fromkeys(sealed.FILES.values(), b"x")
 
 
@@ -147,7 +147,7 @@ def test_the_daemon_set_runs_only_on_nodes_without_the_static_pod() -> None:
 
 def test_the_daemon_set_has_no_more_privileges_than_the_static_pod() -> None:
     worker = NodeSettings("worker-1", "192.0.2.21", "worker")
-    static = render.load(haproxy.pod(SPEC, worker, "example.org/haproxy:1").render(""))["spec"]
+    static = yaml_text.load(haproxy.pod(SPEC, worker, "example.org/haproxy:1").render(""))["spec"]
     pod = daemon_set()["spec"]["template"]["spec"]
     (ours,), (theirs,) = pod["containers"], static["containers"]
     assert ours["securityContext"] == theirs["securityContext"]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network.docker_forwarding import SCRIPT, UNIT
 from kubeboot.host.model import IptablesTable
 from tests.fakes.datacentre.centre import DataCentre
@@ -37,7 +37,7 @@ def test_the_unit_follows_docker_without_restarts_and_reset_removes_it() -> None
 @pytest.mark.needs("linux", "root", "unshare", "iptables-nft", "iptables-legacy")
 @pytest.mark.parametrize("tool", ["iptables-nft", "ip6tables-nft", "iptables-legacy", "ip6tables-legacy"])
 def test_the_script_adds_its_rules_once_to_the_variant_that_docker_uses(tool: str, tmp_path: Path) -> None:
-    (tmp_path / "script").write_text(render.template("firewall/docker-forwarding.sh.j2", links=("cni0",)))
+    (tmp_path / "script").write_text(templating.template("firewall/docker-forwarding.sh.j2", links=("cni0",)))
     commands = (f"{tool} -N DOCKER", "sh script start; sh script start", "sh script stop")
     shell = "".join(f"{command}; {tool} -S; echo; " for command in commands)
     output = subprocess.check_output(("unshare", "--net", "sh", "-ec", shell), cwd=tmp_path, text=True)

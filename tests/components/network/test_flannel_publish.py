@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 
 pytestmark = pytest.mark.needs("linux")
 
@@ -21,7 +21,7 @@ def script(tmp_path: pathlib.Path) -> str:
     for name in ("run/flannel", "etc/cni/net.d", "etc/kube-flannel"):
         (tmp_path / name).mkdir(parents=True)
     (tmp_path / "etc/kube-flannel/cni-conf.json").write_text(CONFIG)
-    text = render.template("flannel/publish.sh")
+    text = templating.template("flannel/publish.sh")
     for name in ("run", "etc", "sys"):
         text = text.replace(f" /{name}/", f" {tmp_path}/{name}/")
     return text

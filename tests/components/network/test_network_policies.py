@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.actions.doctor import network
 from kubeboot.components.cluster import addons
 from kubeboot.components.network import network_policies, policy_labels
@@ -172,7 +172,7 @@ def test_the_documented_policy_admits_the_hosts_of_all_nodes_and_no_pod(tmp_path
     (tmp_path / "kubectl").chmod(0o755)
     path = f"{tmp_path}:{os.environ['PATH']}"
     made = subprocess.run(["bash", "-c", found[0]], env={"PATH": path}, capture_output=True, check=True)
-    [rule] = render.load(made.stdout)["spec"]["ingress"]
+    [rule] = yaml_text.load(made.stdout)["spec"]["ingress"]
     let_in = {peer["ipBlock"]["cidr"] for peer in rule["from"]}
     pods = ipaddress.ip_network(ClusterSpec().networking.pod_subnet)
     assert let_in == {f"{nodes[0]}/32" for nodes in pods.subnets(new_prefix=24)}

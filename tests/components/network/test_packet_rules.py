@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network import packet_rules
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, NetworkPolicies
@@ -107,7 +107,7 @@ class Machine:
 
     def start(self, *writers: str, patience: int = 0, shared: str = "", cilium: str = "kb-agent") -> None:
         path = self.root / "restore"
-        text = render.read("kube-proxy/restore-packet-rules.sh").replace("cilium-agent", cilium)
+        text = templating.read("kube-proxy/restore-packet-rules.sh").replace("cilium-agent", cilium)
         path.write_text(re.sub("/var/run/cilium/state/|/proc/net/", "", text))
         env = {"PATH": f"{self.root}:{os.environ['PATH']}", "KUBEBOOT_RULES_PATIENCE": str(patience)}
         env["KUBEBOOT_LABEL_RULES"] = "add table inet labels"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.artifacts import releases
 from kubeboot.components.network import network_policies, packet_rules, policy_labels
 from kubeboot.config import versions
@@ -95,7 +95,7 @@ class Node(Namespace):
         self.run("ip link set lo up")
 
     def start(self, *writers: str, rules: str = policy_labels.rules()) -> subprocess.Popen[bytes]:
-        script = render.read("kube-proxy/restore-packet-rules.sh")
+        script = templating.read("kube-proxy/restore-packet-rules.sh")
         command = (*self.enter, "env", f"KUBEBOOT_LABEL_RULES={rules}", "sh", "-c", script, "sh", *writers)
         process = subprocess.Popen(command, start_new_session=True, stderr=subprocess.PIPE)
         self.stack.enter_context(process)

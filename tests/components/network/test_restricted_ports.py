@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.components.network import restricted_ports
 from kubeboot.components.network.restricted_ports import TABLE
 from kubeboot.config import existing_cluster, new_cluster
@@ -58,9 +58,9 @@ def test_a_cloud_load_balancer_can_probe_kube_proxy() -> None:
 
 
 def test_the_script_recognises_the_exporter_of_the_addon() -> None:
-    documents = render.read("addons/victoria-metrics/objects.yaml.j2").split("\n---\n")
+    documents = templating.read("addons/victoria-metrics/objects.yaml.j2").split("\n---\n")
     (exporter,) = (text for text in documents if "hostNetwork: true" in text)
-    meta = render.load(exporter.partition("\nspec:")[0])["metadata"]
+    meta = yaml_text.load(exporter.partition("\nspec:")[0])["metadata"]
     log = f"/var/log/containers/{meta['name']}-abcde_{meta['namespace']}_container-1.log"
     assert fnmatch.fnmatch(log, restricted_ports.EXPORTER_LOGS)
     assert restricted_ports.EXPORTER_LABELS.split(",")[1].replace("=", ": ") in exporter
@@ -75,7 +75,7 @@ def test_vxlan_is_closed_or_chosen_or_needs_a_decision(
 ) -> None:
     fields = {"podNetwork": network, "restrictVxlan": vxlan, "restrictPorts": ports}
     stored = configmaps.cluster_document(existing_cluster.from_data({"networking": fields}), "a:1")
-    spec = existing_cluster.apply_changes(parse_spec(render.dump(stored), "test"), ClusterSpec())
+    spec = existing_cluster.apply_changes(parse_spec(yaml_text.dump(stored), "test"), ClusterSpec())
     script = b"".join(getattr(step, "data", b"") for step in restricted_ports.steps(spec, NODE))
     is_own = network != "none"
     assert (b"udp_ports { 8472 }" in script) == (ports is not False and (is_own or vxlan is True))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.components.network import cni_config, firewall, flannel, wireguard
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.rules import all_rules
@@ -37,8 +37,8 @@ SPEC = ClusterSpec(
 
 
 def daemon_set(spec: ClusterSpec = SPEC, image: str = "flannel:1") -> Object:
-    text = render.template("flannel/objects.yaml.j2", image=image, **flannel.values(spec))
-    return dict(render.load(text.rpartition("---\n")[2]))
+    text = templating.template("flannel/objects.yaml.j2", image=image, **flannel.values(spec))
+    return dict(yaml_text.load(text.rpartition("---\n")[2]))
 
 
 def traces(host: FakeHost) -> set[str]:

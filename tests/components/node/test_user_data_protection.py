@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.network.metadata_block import SCRIPT, UNIT, UNIT_FILE
 from kubeboot.components.node import first_boot, user_data_copies
 from kubeboot.config.problems import ConfigProblems
@@ -29,7 +29,7 @@ TOKEN, EXPIRED = "abcdef.0123456789abcdef", "oldold.0123456789abcdef"
 USER_DATA = "/var/lib/cloud/instances/i-1/user-data.txt"
 ENCODINGS: dict[str, Callable[[str], str]] = {
     "plain": lambda text: text,
-    "block": lambda text: render.dump({"write_files": [{"content": text}]}),
+    "block": lambda text: yaml_text.dump({"write_files": [{"content": text}]}),
     "json": lambda text: json.dumps({"content": text}),
     "b64": lambda text: f"content: {base64.b64encode(text.encode()).decode()}\npath: /a\n",
     "gz+b64": lambda text: f"content: {base64.b64encode(gzip.compress(text.encode())).decode()}\npath: /a\n",

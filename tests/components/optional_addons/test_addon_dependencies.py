@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from kubeboot import render, timeouts
+from kubeboot import timeouts, yaml_text
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.components.optional_addons.dependencies import Kind, defined_kinds
@@ -53,7 +53,7 @@ class StrictApi(FakeApi):
 def spec_of(needs: dict[str, list[str]] | None = None, **objects: Sequence[Object]) -> ClusterSpec:
     inline = {
         name: AddonTemplate(
-            description={**MINE, "needs": (needs or {}).get(name, [])}, objects=render.dump_all(list(own))
+            description={**MINE, "needs": (needs or {}).get(name, [])}, objects=yaml_text.dump_all(list(own))
         )
         for name, own in objects.items()
     }

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.components.network import coredns, flannel
 from kubeboot.config.node import NodeSettings
@@ -92,7 +92,7 @@ def titled(found: tuple[Object, ...] | list[Any]) -> dict[str, Object]:
 
 @pytest.mark.parametrize("name", OURS)
 def test_the_objects_match_upstream_except_for_explained_differences(name: str) -> None:
-    theirs = render.load_all((GOLDEN / UPSTREAM[name]).read_text())
+    theirs = yaml_text.load_all((GOLDEN / UPSTREAM[name]).read_text())
     found = manifest_diff.differences(titled(theirs), titled(OURS[name]))
     manifest_diff.explained(found, REASONS[name])
 
@@ -157,7 +157,7 @@ def data(name: str, key: str, spec: ClusterSpec | None = None) -> str:
 
 
 def test_kube_proxy_changes_no_sysctl_and_opens_no_port_on_other_addresses() -> None:
-    assert render.load(data("kube-proxy", "config.conf")) == {
+    assert yaml_text.load(data("kube-proxy", "config.conf")) == {
         "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
         "kind": "KubeProxyConfiguration",
         "bindAddress": ".".join("0000"),
@@ -174,14 +174,14 @@ def test_kube_proxy_changes_no_sysctl_and_opens_no_port_on_other_addresses() -> 
 
 def test_kube_proxy_binds_to_ipv6_addresses_in_an_ipv6_cluster() -> None:
     spec = ClusterSpec(networking=Networking(pod_subnet="fd00:10::/56", service_subnet="fd00:20::/112"))
-    made = render.load(data("kube-proxy", "config.conf", spec))
+    made = yaml_text.load(data("kube-proxy", "config.conf", spec))
     assert (made["bindAddress"], made["healthzBindAddress"]) == ("::", "[::]:10256")
     assert (made["clusterCIDR"], made["metricsBindAddress"]) == ("fd00:10::/56", "[::1]:10249")
 
 
 def test_kube_proxy_and_flannel_connect_through_the_local_haproxy() -> None:
     spec = ClusterSpec(load_balancer=LoadBalancer(port=9443))
-    kubeconfig = render.load(data("kube-proxy", "kubeconfig.conf", spec))
+    kubeconfig = yaml_text.load(data("kube-proxy", "kubeconfig.conf", spec))
     assert kubeconfig["clusters"][0]["cluster"]["server"] == "https://127.0.0.1:9443"
     assert kubeconfig["clusters"][0]["cluster"]["tls-server-name"] == "kubernetes"
     daemonset = titled(addon_objects("flannel", spec))["DaemonSet kube-flannel-ds"]
@@ -206,7 +206,7 @@ def test_flannels_network_is_the_pod_subnet(subnet: str, wanted: dict[str, objec
 
 
 def test_flannels_cni_config_is_upstreams() -> None:
-    theirs = render.load_all((GOLDEN / UPSTREAM["flannel"]).read_text())
+    theirs = yaml_text.load_all((GOLDEN / UPSTREAM["flannel"]).read_text())
     text = next(obj["data"]["cni-conf.json"] for obj in theirs if obj["kind"] == "ConfigMap")
     assert json.loads(data("flannel", "cni-conf.json")) == json.loads(text)
 

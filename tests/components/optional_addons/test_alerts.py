@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, Snapshots
@@ -18,7 +18,7 @@ from kubeboot.kube.clients.api import Object
 from tests.e2e.support import debian_packages
 
 MANUAL = "docs/alerts.md"
-DATA = render.load(Path(__file__).with_name("alert_cases.yaml").read_text())
+DATA = yaml_text.load(Path(__file__).with_name("alert_cases.yaml").read_text())
 
 
 def load(**fields: Any) -> tuple[Object, ...]:
@@ -30,7 +30,7 @@ def files(**fields: Any) -> dict[str, str]:
 
 
 def alerts(**fields: Any) -> dict[str, dict[str, Any]]:
-    groups = render.load(files(**fields)["alerts.yml"])["groups"]
+    groups = yaml_text.load(files(**fields)["alerts.yml"])["groups"]
     return {rule["alert"]: rule for group in groups for rule in group["rules"] if "alert" in rule}
 
 
@@ -56,7 +56,7 @@ def promtool_test(case: dict[str, Any]) -> dict[str, Any]:
 @pytest.mark.parametrize("name", DATA["cases"])
 def test_exactly_the_expected_alerts_fire(name: str, tmp_path: Path) -> None:
     (tmp_path / "alerts.yml").write_text(files()["alerts.yml"])
-    (tmp_path / "test.yml").write_text(render.dump(promtool_test(DATA["cases"][name])))
+    (tmp_path / "test.yml").write_text(yaml_text.dump(promtool_test(DATA["cases"][name])))
     promtool = debian_packages.unpacked("prometheus") / "usr/bin/promtool"
     done = subprocess.run((promtool, "test", "rules", tmp_path / "test.yml"), capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -98,7 +98,7 @@ def test_an_alert_names_the_alerts_that_cannot_fire_without_systemd_s_metrics() 
     [(None, "stacked"), (ExternalEtcd(endpoints=("https://192.0.2.1:2379",)), "external")],
 )
 def test_a_label_tells_the_rules_where_etcd_runs(external: ExternalEtcd | None, label: str) -> None:
-    jobs = render.load(files(etcd=Etcd(external=external))["scrape.yml"])["scrape_configs"]
+    jobs = yaml_text.load(files(etcd=Etcd(external=external))["scrape.yml"])["scrape_configs"]
     [job] = (each for each in jobs if each["job_name"] == "control-plane")
     assert {"target_label": "etcd", "replacement": label} in job["relabel_configs"]
 

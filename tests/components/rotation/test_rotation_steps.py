@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.credentials import certificates, shared_certs
 from kubeboot.components.load_balancer import haproxy_machine
@@ -87,7 +87,7 @@ def test_the_new_key_signs_and_both_public_keys_are_accepted() -> None:
 def test_secrets_are_read_with_both_keys_and_written_with_the_first() -> None:
     both = pairs("encryption")
     [data] = rotation_steps.shared_content("encryption", both.use(new=True, both=True)).values()
-    [resources] = render.load(data)["resources"]
+    [resources] = yaml_text.load(data)["resources"]
     names = [key["name"] for key in resources["providers"][0]["secretbox"]["keys"]]
     assert names == [
         rotation_steps.encryption_key_name(both.new),
@@ -98,16 +98,16 @@ def test_secrets_are_read_with_both_keys_and_written_with_the_first() -> None:
 
 @pytest.mark.parametrize("changed", [{"resources": ["secrets", "*.*"]}, {"providers": [{"identity": {}}]}])
 def test_another_kind_of_encryption_is_left_alone(changed: dict[str, Any]) -> None:
-    document = render.load(shared_certs.new_encryption_config())
+    document = yaml_text.load(shared_certs.new_encryption_config())
     document["resources"][0] |= changed
     with pytest.raises(errors.ConfigInvalid, match="edited manually"):
-        rotation_steps.current_pair("encryption", {"encryption.yaml": render.dump(document).encode()})
+        rotation_steps.current_pair("encryption", {"encryption.yaml": yaml_text.dump(document).encode()})
 
 
 def test_resources_that_were_added_by_hand_are_encrypted_by_the_new_key_too() -> None:
-    document = render.load(shared_certs.new_encryption_config())
+    document = yaml_text.load(shared_certs.new_encryption_config())
     document["resources"][0]["resources"].append("widgets.example.org")
-    old = rotation_steps.current_pair("encryption", {"encryption.yaml": render.dump(document).encode()})
+    old = rotation_steps.current_pair("encryption", {"encryption.yaml": yaml_text.dump(document).encode()})
     new = rotation_steps.new_pair("encryption", SPEC, old)
     assert rotation_steps.encrypted_resources(new) == ("secrets", "widgets.example.org")
     assert rotation_steps.encryption_key_name(new) != rotation_steps.encryption_key_name(old)

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts.api import Binary
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.control_plane.api_server_pause import (
@@ -421,7 +421,7 @@ def test_a_kubelet_that_has_reported_the_new_pods_is_not_restarted() -> None:
     NEW.apply(target, Values())
     step = RestartKubelet(components=frozenset({"etcd"}), **ON)
     assert isinstance(step.check(target.view, Values()), Drift)
-    mirror = render.load(target.host.read(NEW.pod.path).decode())
+    mirror = yaml_text.load(target.host.read(NEW.pod.path).decode())
     mirror["metadata"]["name"] = "etcd-cp-1"
     target.api.apply({**mirror, "status": {"containerStatuses": [{"ready": True}]}})
     assert step.check(target.view, Values()) == Ok()

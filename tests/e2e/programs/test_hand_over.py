@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.actions.cilium import rendering
 from kubeboot.artifacts import tools
 from kubeboot.components.optional_addons import objects
@@ -67,7 +67,7 @@ class Site:
         return self.run(f"kubeboot addon show {name} --config cluster.yaml --print-objects > {name}.yaml")
 
     def store(self, spec: ClusterSpec) -> None:
-        settings = render.dump(spec.model_dump(mode="json", by_alias=True))
+        settings = yaml_text.dump(spec.model_dump(mode="json", by_alias=True))
         self.api.apply({
             "apiVersion": "v1", "kind": "ConfigMap", "data": {configmaps.KUBEBOOT_KEY: settings},
             "metadata": {"name": configmaps.KUBEBOOT, "namespace": "kube-system"},
@@ -117,10 +117,10 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         Path("upstream").symlink_to(chart)
         admin = server.endpoint("root", "system:masters")
         user = {
-            "client-certificate-data": render.to_base64(admin.certificate),
-            "client-key-data": render.to_base64(admin.key),
+            "client-certificate-data": yaml_text.to_base64(admin.certificate),
+            "client-key-data": yaml_text.to_base64(admin.key),
         }
-        place = {"server": server.server, "certificate-authority-data": render.to_base64(admin.authority)}
+        place = {"server": server.server, "certificate-authority-data": yaml_text.to_base64(admin.authority)}
         kubeconfig = {
             "apiVersion": "v1", "kind": "Config", "current-context": "a",
             "clusters": [{"name": "a", "cluster": place}], "users": [{"name": "a", "user": user}],

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.addons import addon
 from kubeboot.config import included_files
 from kubeboot.config.spec import AddonTemplates, ClusterSpec
@@ -35,7 +35,7 @@ def test_objects_come_and_go(tmp_path: Path) -> None:
         return {name for name, key in keys.items() if api.get(*key) is None}
 
     with bare.running() as server, contextlib.closing(server.client()) as api:
-        settings = render.dump(ClusterSpec().model_dump(mode="json", by_alias=True))
+        settings = yaml_text.dump(ClusterSpec().model_dump(mode="json", by_alias=True))
         api.apply({
             "apiVersion": "v1", "kind": "ConfigMap", "data": {configmaps.KUBEBOOT_KEY: settings},
             "metadata": {"name": configmaps.KUBEBOOT, "namespace": "kube-system"},

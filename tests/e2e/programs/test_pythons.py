@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 from packagelib import wheels
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.pki import inspect
 from tests.cli.support import run
 from tests.e2e.support.interpreters import User, old_ansible, python
@@ -32,7 +32,7 @@ SUPPORTED = [f"3.{minor}" for minor in wheels.MINORS]
 UNSUPPORTED = ["3.6", "3.9", "3.10", "3.14t"]
 """SLES 15 and RHEL 8; RHEL 9 and Amazon Linux 2023; Ubuntu 22.04; a free-threaded build."""
 HEAD = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster"}
-CLUSTER = render.dump({**HEAD, "networking": {"dnsDomain": "from.stdin"}})
+CLUSTER = yaml_text.dump({**HEAD, "networking": {"dnsDomain": "from.stdin"}})
 
 
 @pytest.fixture(scope="module")
@@ -106,7 +106,7 @@ def test_a_bundle_is_downloaded_over_tls_and_verified(user: User, version: str) 
             "cacheDir": str(user.home / "downloads"),
             "lockFile": str(user.home / "lock.yaml"),
         }
-        (user.home / "cluster.yaml").write_text(render.dump({**HEAD, "artifacts": artifacts}))
+        (user.home / "cluster.yaml").write_text(yaml_text.dump({**HEAD, "artifacts": artifacts}))
         user.run(version, "bundle", "create", "--config", "cluster.yaml", "--arch", "amd64", "--to", "bundle")
     assert "valid; Kubernetes" in user.run(version, "bundle", "verify", "bundle")
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.actions.charts.import_chart import Imported, ImportOptions, import_chart
 from tests.e2e.support import addons, component_programs
 from tests.e2e.support.harness import TOP, Machine
@@ -65,7 +65,7 @@ def head(name: object, kind: str = "Thing") -> str:
 
 def give(cp: Machine, name: str, chart: Path, values: Mapping[str, Any], *options: str) -> None:
     """Import a chart on the test host, and copy the addon to the machine."""
-    Path("values.yaml").write_text(render.dump(values))
+    Path("values.yaml").write_text(yaml_text.dump(values))
     command = (sys.executable, "-m", "kubeboot", "addon", "import", chart, "--name", name, "--replace")
     subprocess.run((*command, "--values", "values.yaml", *options), check=True)
     addons.copy_files(cp, Path("addons", name))

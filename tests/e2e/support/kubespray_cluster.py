@@ -15,7 +15,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.cluster import addons
 from kubeboot.config.spec import ClusterSpec
 from tests.bench import machines
@@ -201,8 +201,8 @@ def _lay_out(machine: Machine) -> None:
     for path, text in {
         "/etc/systemd/system/kubelet.service": KUBELET_UNIT,
         "/etc/kubernetes/kubelet.env": KUBELET_ENV.format(name=machine.name, address=machine.address),
-        "/etc/kubernetes/kubelet-config.yaml": render.dump({**KUBELET, "address": machine.address}),
-        SCHEDULER_CONFIG: render.dump(scheduler),
+        "/etc/kubernetes/kubelet-config.yaml": yaml_text.dump({**KUBELET, "address": machine.address}),
+        SCHEDULER_CONFIG: yaml_text.dump(scheduler),
     }.items():
         machine.put(path, text.encode())
     machine.run("systemctl", "enable", "--quiet", "kubelet.service")
@@ -302,7 +302,9 @@ def _deploy_dns(cp: Machine, version: str) -> None:
     service["metadata"]["name"], service["spec"]["clusterIP"] = "coredns", DNS_SERVICE
     metadata, labels = {"name": "nodelocaldns", "namespace": "kube-system"}, {"k8s-app": "node-local-dns"}
     corefile = f".:53 {{\n bind {DNS_CACHE}\n cache 30\n forward . {DNS_SERVICE} {{\n  force_tcp\n }}\n}}\n"
-    pod = render.load(static_pod("node-cache", image, "", "/conf", args=["-conf", "/conf/Corefile"]))["spec"]
+    pod = yaml_text.load(static_pod("node-cache", image, "", "/conf", args=["-conf", "/conf/Corefile"]))[
+        "spec"
+    ]
     pod["volumes"] = [{"name": "config", "configMap": {"name": "nodelocaldns"}}]
     pod["tolerations"] = [{"operator": "Exists"}]
     spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}

@@ -12,7 +12,7 @@ from typing import Any
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.config.spec import API_VERSION
 from tests.e2e.support.harness import Machine, eventually
 from tests.e2e.support.kube import ADMIN
@@ -53,7 +53,7 @@ class Issuer:
         """Return a Cluster file with this issuer."""
         authority = self._authority.certificate.decode()
         issuer = {"issuerURL": URL, "audiences": ["kubernetes"], "certificateAuthority": authority, **fields}
-        return render.dump({"apiVersion": API_VERSION, "kind": "Cluster", "oidc": [issuer]}).encode()
+        return yaml_text.dump({"apiVersion": API_VERSION, "kind": "Cluster", "oidc": [issuer]}).encode()
 
     def login(self, name: str, **claims: Any) -> str:
         """Return the flag for a kubeconfig whose plugin fetches an ID token with these claims."""
@@ -62,9 +62,9 @@ class Issuer:
         )
         self._publish(name, {"apiVersion": _PROTOCOL, "kind": "ExecCredential", "status": {"token": token}})
         plugin = {"command": "curl", "args": [*_CURL_OPTIONS, f"{URL}/{name}"], "interactiveMode": "Never"}
-        config = render.load(self._machine.run("cat", ADMIN).out)
+        config = yaml_text.load(self._machine.run("cat", ADMIN).out)
         config["users"][0]["user"] = {"exec": {"apiVersion": _PROTOCOL, **plugin}}
-        self._machine.put(f"{HOME}/{name}.conf", render.dump(config).encode())
+        self._machine.put(f"{HOME}/{name}.conf", yaml_text.dump(config).encode())
         return f"--kubeconfig={HOME}/{name}.conf"
 
     def _sign(self, claims: Mapping[str, Any]) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import render
+from kubeboot import yaml_text
 from tests.bench import machines
 from tests.e2e.support import (
     adoption,
@@ -88,7 +88,7 @@ def static_pod(name: str, image: str, source: str, target: str, **container: obj
         "volumes": [{"name": "config", "hostPath": {"path": source}}],
     }
     metadata = {"name": name, "namespace": "kube-system"}
-    return render.dump({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
+    return yaml_text.dump({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 
 
 def install_balancer(lab: Lab, machine: Machine) -> None:

@@ -11,7 +11,7 @@ import json
 
 from lablib import build, lock
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 from kubeboot.components.network import flannel, wireguard
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.kube.clients.api import Api
@@ -76,8 +76,8 @@ nft 'add table peer; add chain peer api {{ type nat hook postrouting priority sr
 
 def install(vm: Machine, server: bare.Bare, api: Api, endpoint: str) -> None:
     """Create flannel's objects and the Nodes, and copy what the container needs to the machine."""
-    text = render.template("flannel/objects.yaml.j2", image="flannel", **flannel.values(SPEC))
-    objects = {each["kind"]: api.apply(each) for each in render.load_all(text)}
+    text = templating.template("flannel/objects.yaml.j2", image="flannel", **flannel.values(SPEC))
+    objects = {each["kind"]: api.apply(each) for each in yaml_text.load_all(text)}
     program = build.executables(lock.load(own_kernel=True), flannel.PROGRAM)[flannel.PROGRAM]
     vm.run("install", "-D", "/dev/stdin", "/opt/bin/flanneld", stdin=program.read_bytes())
     vm.put("/etc/kube-flannel/net-conf.json", objects["ConfigMap"]["data"]["net-conf.json"].encode())

@@ -20,7 +20,7 @@ from kubeboot.actions.charts.helm import Chart, HelmFailed
 from kubeboot.artifacts import tools
 from kubeboot.config.derived import value_at
 from kubeboot.pki import pem
-from kubeboot.render import to_base64
+from kubeboot.yaml_text import to_base64
 
 if TYPE_CHECKING:
     from tests.fakes.datacentre.centre import DataCentre

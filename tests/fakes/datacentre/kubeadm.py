@@ -11,7 +11,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.artifacts import releases
 from kubeboot.config import etcd_flags
 from kubeboot.kube.objects import configmaps
@@ -139,7 +139,7 @@ def _create_objects(store: Store, authority: bytes, endpoint: str, settings: dic
         text = re.sub(rf"{ADDRESSES['cp-1']}:\d+", endpoint, json.dumps(recorded))
         obj = json.loads(_with_images(text, settings["kubernetesVersion"]))
         if (obj["kind"], obj["metadata"]["name"]) == ("ConfigMap", configmaps.KUBEADM):
-            obj["data"] = {configmaps.KUBEADM_KEY: render.dump(settings)}
+            obj["data"] = {configmaps.KUBEADM_KEY: yaml_text.dump(settings)}
         obj["metadata"]["managedFields"] = [
             managed_fields._entry("kubeadm", "Update", managed_fields._paths(comparable(obj, {})))
         ]

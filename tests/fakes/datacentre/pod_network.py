@@ -9,7 +9,7 @@ import functools
 import ipaddress
 from typing import TYPE_CHECKING, Any
 
-from kubeboot import render
+from kubeboot import templating
 from kubeboot.components.network import cni_config, flannel
 from kubeboot.components.network.flannel import BACKEND_TYPE
 from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD, Backend
@@ -89,7 +89,9 @@ def _start(machine: Machine, network: Any, pod_range: str, ipv6_range: str = "")
     backend, subnet = _BACKENDS[network["Backend"]["Type"]], ipaddress.ip_network(pod_range)
     device, mtu = backend.ipv4.name, network["Backend"].get("MTU", flannel.FALLBACK_MTU) - backend.overhead
     saved = machine.files.pop(cni_config.SAVED, None)
-    machine.leave(cni_config.PATH, saved.data if saved else render.template("flannel/cni-conf.json").encode())
+    machine.leave(
+        cni_config.PATH, saved.data if saved else templating.template("flannel/cni-conf.json").encode()
+    )
     machine.files.pop(cni_config.SUBNET_FILE, None)
     machine.symlinks.pop(cni_config.SUBNET_FILE, None)
     ipv6 = f"FLANNEL_IPV6_SUBNET={ipv6_range}\n" if network.get("EnableIPv6") else ""

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.load_balancer import haproxy, keepalived
 from kubeboot.kube.clients import kubeconfig
 from kubeboot.kube.clients.http import Endpoint, Response
@@ -22,7 +22,7 @@ from tests.fakes.datacentre import trust
 if TYPE_CHECKING:
     from tests.fakes.datacentre.machine import Machine
 
-parsed = functools.lru_cache(1024)(render.load)
+parsed = functools.lru_cache(1024)(yaml_text.load)
 """Parse YAML. The result is shared, and must not be modified."""
 
 

@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.kubelet.kubelet_service import CONFIG_DIR
 from tests.fakes.datacentre.programs import Crash
 
@@ -21,7 +21,7 @@ def restore(machine: Any, config: Mapping[str, Any], flags: Mapping[str, str]) -
     for name in sorted(machine.listdir(CONFIG_DIR)):
         drop_in = machine.content(f"{CONFIG_DIR}/{name}") if name.endswith(".conf") else b""
         config = (
-            {**config, **(render.load(drop_in.decode()) or {})} if b"ManagerPolicy" in drop_in else config
+            {**config, **(yaml_text.load(drop_in.decode()) or {})} if b"ManagerPolicy" in drop_in else config
         )
     cpu = flags.get("cpu-manager-policy") or config.get("cpuManagerPolicy", "none")
     memory = flags.get("memory-manager-policy") or config.get("memoryManagerPolicy", "None")

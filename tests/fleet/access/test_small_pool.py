@@ -102,7 +102,7 @@ def test_doctor_reads_all_machines_although_its_clients_keep_their_tunnels(site:
                 clients.enter_context(site.talk(host))
             return site.count_connections()
 
-        done, failed = doctor._read_all(connector, MACHINES, read)
+        done, failed = doctor.read_all(connector, MACHINES, read)
     assert not failed and len(done) == len(MACHINES) and max(done.values()) <= ROOM
 
 

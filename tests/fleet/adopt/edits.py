@@ -8,7 +8,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.node import kernel
 from kubeboot.config.patches import json_patch
@@ -143,14 +143,14 @@ def manifest_path(component: str) -> str:
 
 
 def read_manifest(site: KubeadmSite, component: str) -> Any:
-    return render.load(site.text("cp-1", manifest_path(component)))
+    return yaml_text.load(site.text("cp-1", manifest_path(component)))
 
 
 def read_kubelet(site: KubeadmSite, machine: str) -> Any:
     """Return the kubelet's configuration merged with its drop-ins."""
     names = sorted(site.hosts[machine].listdir(kubelet_service.CONFIG_DIR))
     paths = (kubelet_service.CONFIG, *(f"{kubelet_service.CONFIG_DIR}/{name}" for name in names))
-    return functools.reduce(json_patch.merge, (render.load(site.text(machine, path)) for path in paths))
+    return functools.reduce(json_patch.merge, (yaml_text.load(site.text(machine, path)) for path in paths))
 
 
 def _edit_pod(pod: Any, draw: random.Random) -> tuple[str, Callable[[Any], object]]:
@@ -214,11 +214,11 @@ def api_object(site: KubeadmSite, draw: random.Random) -> Edit:
 def proxy_field(site: KubeadmSite, draw: random.Random) -> Edit:
     path, value = draw.choice(list(_PROXY.items()))
     with site.editing("ConfigMap", "kube-proxy") as obj:
-        config = render.load(obj["data"]["config.conf"])
+        config = yaml_text.load(obj["data"]["config.conf"])
         put(config, path, value)
-        obj["data"]["config.conf"] = render.dump(config)
+        obj["data"]["config.conf"] = yaml_text.dump(config)
     return Edit(
-        path, lambda: get(render.load(site.find("ConfigMap", "kube-proxy")["data"]["config.conf"]), path)
+        path, lambda: get(yaml_text.load(site.find("ConfigMap", "kube-proxy")["data"]["config.conf"]), path)
     )
 
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kubeboot import errors, printable, render
+from kubeboot import errors, printable, yaml_text
 from kubeboot.cli.commands import adopt as command
 from kubeboot.components.kubelet import certificate, kubelet_service
 from kubeboot.components.network import packet_rules
@@ -48,7 +48,7 @@ def test_a_plain_cluster_has_only_intended_changes() -> None:
         "#   a registry that hangs does not block other pulls:\n#     kubelet configuration (cp-1, w-1): "
         in text
     )
-    assert render.load(text) == plan.configuration
+    assert yaml_text.load(text) == plan.configuration
 
 
 def clone(site: KubeadmSite) -> None:
@@ -129,7 +129,7 @@ def test_flags_that_all_kubelets_have_are_stored_for_new_machines(adopted: Kubea
 
 
 def test_a_drop_in_unsets_the_values_that_the_kubelet_would_otherwise_merge_in(adopted: KubeadmSite) -> None:
-    kept = render.load(adopted.text("w-1", kubelet_service.ADOPTED_CONFIG))
+    kept = yaml_text.load(adopted.text("w-1", kubelet_service.ADOPTED_CONFIG))
     assert kept["evictionHard"]["nodefs.available"] is None and kept["maxParallelImagePulls"] is None
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.cluster import addons
 from kubeboot.components.network import coredns
 from kubeboot.config import existing_cluster
@@ -37,7 +37,7 @@ def control_plane(*server: str, manager: tuple[str, ...] = ()) -> FakeHost:
     host, stacked = FakeHost("cp-1"), "--etcd-servers=https://127.0.0.1:2379"
     for name, flags in (("kube-apiserver", (stacked, *server)), ("kube-controller-manager", manager)):
         pod = {"spec": {"containers": [{"name": name, "command": [name, *flags]}]}}
-        host.write(f"/etc/kubernetes/manifests/{name}.yaml", render.dump(pod).encode())
+        host.write(f"/etc/kubernetes/manifests/{name}.yaml", yaml_text.dump(pod).encode())
     return host
 
 
@@ -126,7 +126,7 @@ def test_a_custom_dns_is_kept_and_new_machines_get_its_address(name: str) -> Non
     api, metadata = cluster(), {"name": name, "namespace": "kube-system"}
     api.put({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"clusterIP": "10.96.0.3"}})
     kubelet = {**KUBELET, "clusterDNS": ["169.254.25.10"]}
-    api.put(config_map("kubelet-config", "kubelet", render.dump(kubelet)))
+    api.put(config_map("kubelet-config", "kubelet", yaml_text.dump(kubelet)))
     spec = settings.read_spec(api)
     assert (spec.dns.managed, coredns.service_address(spec), levels(spec)) == (False, "169.254.25.10", {})
     assert "CoreDNS" not in [addon.name for addon in addons.ADDONS if addon.is_used(spec)]

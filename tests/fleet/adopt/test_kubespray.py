@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd.external_etcd import EnsureClientFile
 from kubeboot.components.kubelet import kubelet_service
@@ -39,7 +39,7 @@ def made_by_kubespray() -> KubeadmSite:
         site.write(name, kubelet_service.UNIT_FILE, KUBELET_UNIT.replace("\\\n", ""))
         variables = KUBELET_ENV.format(name=name, address=ADDRESSES[name])
         site.write(name, "/etc/kubernetes/kubelet.env", variables.replace("\\\n", ""))
-        site.write(name, "/etc/kubernetes/kubelet-config.yaml", render.dump(KUBELET))
+        site.write(name, "/etc/kubernetes/kubelet-config.yaml", yaml_text.dump(KUBELET))
     with site.editing_file("cp-1", f"{MANIFESTS}/kube-controller-manager.yaml") as pod:
         [manager] = pod["spec"]["containers"]
         manager["command"] = [word.replace("=127.0.0.1", "=::") for word in manager["command"]]
@@ -50,7 +50,9 @@ def made_by_kubespray() -> KubeadmSite:
     with site.editing("ConfigMap", "kubelet-config") as obj:
         obj["data"]["kubelet"] = obj["data"]["kubelet"].replace(PKI_DIR, SSL)
     with site.editing("ConfigMap", "kube-proxy") as obj:
-        obj["data"]["config.conf"] = render.dump({**render.load(obj["data"]["config.conf"]), "mode": "ipvs"})
+        obj["data"]["config.conf"] = yaml_text.dump(
+            {**yaml_text.load(obj["data"]["config.conf"]), "mode": "ipvs"}
+        )
     site.restart_kubelets()
     return site
 
@@ -65,7 +67,7 @@ def test_a_kubespray_cluster_is_adopted_and_rolled_back(monkeypatch: pytest.Monk
     site.adopt()
     assert [site.find(*each) for each in owners] == objects
     assert "--runtime-cgroups=/system.slice/containerd.service" in site.kubelet_command("cp-1")
-    [server] = render.load(site.text("cp-1", f"{MANIFESTS}/kube-apiserver.yaml"))["spec"]["containers"]
+    [server] = yaml_text.load(site.text("cp-1", f"{MANIFESTS}/kube-apiserver.yaml"))["spec"]["containers"]
     assert SSL not in str(server["command"]) and SSL in str(server["volumeMounts"])
     site.undo()
     assert site.state() == before

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.network import coredns
 from kubeboot.components.node import kernel
 from kubeboot.config import existing_cluster
@@ -73,9 +73,9 @@ def cluster(
 ) -> FakeApi:
     """Return an API with the objects that kubeadm creates, and with flannel if `backend` is set."""
     api = FakeApi(
-        config_map("kubeadm-config", "ClusterConfiguration", render.dump({**KUBEADM, **(kubeadm or {})})),
-        config_map("kubelet-config", "kubelet", render.dump(KUBELET)),
-        config_map("kube-proxy", "config.conf", render.dump({**PROXY, "mode": mode})),
+        config_map("kubeadm-config", "ClusterConfiguration", yaml_text.dump({**KUBEADM, **(kubeadm or {})})),
+        config_map("kubelet-config", "kubelet", yaml_text.dump(KUBELET)),
+        config_map("kube-proxy", "config.conf", yaml_text.dump({**PROXY, "mode": mode})),
         config_map("coredns", "Corefile", corefile or coredns.corefile(ClusterSpec())),
         workload("Deployment", "coredns", "kube-system"),
         workload("DaemonSet", "kube-proxy", "kube-system"),
@@ -153,7 +153,7 @@ def test_machine_specific_kubelet_settings_are_left_out_of_the_cluster_settings(
         "clusterDNS": ["169.254.20.10"],
         "resolvConf": "/run/systemd/resolve/resolv.conf",
     }
-    api.put(config_map("kubelet-config", "kubelet", render.dump({**KUBELET, **own})))
+    api.put(config_map("kubelet-config", "kubelet", yaml_text.dump({**KUBELET, **own})))
     assert settings.read_spec(api).kubelet == {"maxPods": 50}
 
 
@@ -184,7 +184,7 @@ def test_flannel_on_a_different_network_than_the_nodes_stays_user_managed() -> N
 
 def test_a_kube_proxy_that_kubeboot_cannot_run_stays_user_managed() -> None:
     api = cluster()
-    api.put(config_map("kube-proxy", "config.conf", render.dump({**PROXY, "conntrack": {"min": 900_000}})))
+    api.put(config_map("kube-proxy", "config.conf", yaml_text.dump({**PROXY, "conntrack": {"min": 900_000}})))
     assert not settings.read_spec(api).networking.kube_proxy
     assert "conntrack.min" in str(settings.proxy_difference(api, ClusterSpec()))
     api, placed = cluster(), workload("DaemonSet", "kube-proxy", "kube-system")

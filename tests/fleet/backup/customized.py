@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import base64
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.kubelet import kubelet_service
 from tests.fakes.kubeadm_site import KubeadmSite
 from tests.fakes.site import ADDRESSES
@@ -24,7 +24,7 @@ spec: {volumes: [], containers: [{name: a, image: kube-vip, command: [kube-vip],
 def encryption(provider: str, key: bytes = bytes(range(32))) -> bytes:
     keys = {"keys": [{"name": "own", "secret": base64.b64encode(key).decode()}]}
     providers = [{provider: {"name": "vault"} if provider == "kms" else keys}]
-    return render.dump({"resources": [{"resources": ["secrets"], "providers": providers}]}).encode()
+    return yaml_text.dump({"resources": [{"resources": ["secrets"], "providers": providers}]}).encode()
 
 
 def adopt() -> KubeadmSite:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, Hooks, NodeOptions
@@ -141,8 +141,8 @@ def test_every_field_that_names_a_file_is_classified() -> None:
 def told(api: FakeApi, said: dict[str, Any]) -> None:
     """Overwrite fields in the ConfigMap, as anyone with write access could."""
     config = dict(configmaps.kubeboot_config(SPEC, "10.0.0.1:8443"))
-    whole = {**render.load(config["data"]["cluster.yaml"]), **said}
-    api.put({**config, "data": {"cluster.yaml": render.dump(whole)}})
+    whole = {**yaml_text.load(config["data"]["cluster.yaml"]), **said}
+    api.put({**config, "data": {"cluster.yaml": yaml_text.dump(whole)}})
 
 
 @pytest.mark.parametrize(

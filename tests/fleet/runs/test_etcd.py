@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions.etcd import member as etcd_member
+from kubeboot.actions.etcd import dedicated
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import WorkloadOptions
 from kubeboot.actions.workloads.guard import WorkloadGuard
@@ -72,7 +72,7 @@ def silent(monkeypatch: pytest.MonkeyPatch) -> None:
     def invitation(view: object, dialler: object) -> EtcdInvitation:
         raise errors.Unreachable("etcd does not answer")
 
-    monkeypatch.setattr(etcd_member, "create_invitation", invitation)
+    monkeypatch.setattr(dedicated, "create_invitation", invitation)
 
 
 def test_discovery_returns_none_without_dedicated_etcd_machines() -> None:
@@ -105,7 +105,7 @@ def test_no_second_etcd_cluster_is_created_while_the_first_does_not_respond(sile
 
 
 def test_any_member_that_responds_can_add_new_members(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(etcd_member, "create_invitation", lambda see, dialler: INVITED)
+    monkeypatch.setattr(dedicated, "create_invitation", lambda see, dialler: INVITED)
     found = fleet_etcd.discover(INVENTORY, crew("cp-2", "cp-3", lost=("cp-1",)))
     assert found is not None and found.first.name == "cp-2" and found.members == {"cp-2", "cp-3"}
     assert set(found.client_files) == {"external-etcd-ca.crt", "external-etcd.crt", "external-etcd.key"}
@@ -144,7 +144,7 @@ def test_control_planes_get_the_new_url_of_a_member_that_has_moved(
 ) -> None:
     """The address of cp-1 has changed, so it does not respond, and another member adds new members."""
     invited = dataclasses.replace(INVITED, endpoints=("https://192.0.2.11:2379", "https://192.0.2.12:2379"))
-    monkeypatch.setattr(etcd_member, "create_invitation", lambda see, dialler: invited)
+    monkeypatch.setattr(dedicated, "create_invitation", lambda see, dialler: invited)
     moved = machine("cp-1", described=True)
     moved.host.write(local_member.manifest_path("etcd"), manifest("registry.k8s.io/etcd:3.7.3-0"))  # type: ignore[attr-defined]
     entry = dataclasses.replace(moved.entry, address="192.0.2.61")

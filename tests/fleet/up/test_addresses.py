@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.config.spec import SshOptions
 from kubeboot.inventory import addresses
 from kubeboot.pki import kubeconfig
@@ -76,7 +76,7 @@ def test_invalid_addresses_are_refused() -> None:
 
 
 def test_the_cluster_file_has_the_names_and_only_the_given_settings(centre: BehindNat) -> None:
-    assert render.load(centre.files()["cluster.yaml"]) == {
+    assert yaml_text.load(centre.files()["cluster.yaml"]) == {
         "apiVersion": "kubeboot.io/v1alpha1",
         "kind": "Cluster",
         "clusterID": centre["cp-1"].read("/var/lib/kubeboot/cluster-id").decode().strip(),
@@ -171,7 +171,7 @@ def test_one_machine_runs_workloads_at_the_given_address_with_the_given_configur
         "", kubelet={"maxPods": 50}, audit={"policyFile": f"{centre.directory}/{policy}"}
     )
     centre.run(f"up --control-plane {address} --config {settings} --save-to 'a b'").require_success()
-    saved = render.load(Path(centre.directory, "a b/cluster.yaml").read_bytes())
+    saved = yaml_text.load(Path(centre.directory, "a b/cluster.yaml").read_bytes())
     assert (saved["single"], saved["kubelet"], saved["hosts"][0]["address"]) == (
         True,
         {"maxPods": 50},

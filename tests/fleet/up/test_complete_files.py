@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from tests.config.test_complete import SECRET, WITH_SECRETS
 from tests.fakes.datacentre import earlier
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre
@@ -33,7 +33,9 @@ FIRST = {**EMPTY, "kubelet": {"maxPods": 60}, "node": {"labels": {"rack": "a"}},
 
 
 def settings(cluster: Cluster) -> Any:
-    return render.load(cluster.store.get("configmaps", "kube-system/kubeboot-config")["data"]["cluster.yaml"])
+    return yaml_text.load(
+        cluster.store.get("configmaps", "kube-system/kubeboot-config")["data"]["cluster.yaml"]
+    )
 
 
 def racks(cluster: Cluster) -> list[str]:
@@ -167,9 +169,9 @@ def test_the_printed_file_changes_nothing_and_is_recorded(name: str) -> None:
 @pytest.mark.long
 def test_other_commands_keep_the_secrets_of_a_printed_file() -> None:
     cluster = CLUSTERS["secrets"]()
-    printed = render.load(cluster.run("config print --running").out)
+    printed = yaml_text.load(cluster.run("config print --running").out)
     del printed["kubernetesVersion"]
-    file = cluster.centre.write("printed.yaml", render.dump(printed))
+    file = cluster.centre.write("printed.yaml", yaml_text.dump(printed))
     cluster.run_on("cp-1", f"init --config {file}").require_success()
     for line in (
         "upgrade apply 1.37",

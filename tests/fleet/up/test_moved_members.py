@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.external_etcd import EnsureEtcdServers
@@ -106,7 +106,7 @@ def test_separate_api_servers_are_updated_before_the_rules_are_removed(site: Sit
     servers = ",".join(f"https://192.0.2.1{number}:2379" for number in (3, 1, 2))
     command = ["kube-apiserver", f"--etcd-servers={servers}", "--etcd-cafile=/ca"]
     client.machine.host.write(
-        API_SERVER, render.dump({"spec": {"containers": [{"command": command}]}}).encode()
+        API_SERVER, yaml_text.dump({"spec": {"containers": [{"command": command}]}}).encode()
     )
     site.correct(*(state(number, f"192.0.2.6{number}") for number in (1, 2, 3)), clients=(client,))
     assert site.runs.index(("cp-9", "moved/kubelet")) < site.runs.index(("cp-1", "moved/end"))

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.etcd import upgrade_snapshot, v2_store
 from kubeboot.components.runtime import containerd
 from kubeboot.components.runtime.kept_containerd import unit
@@ -141,7 +141,7 @@ def test_v2_api_keys_stop_the_upgrade_to_etcd_3_6(
     flags = ("name", "data-dir", "advertise-client-urls", "initial-advertise-peer-urls")
     container = {"image": f"etcd:{version}-0", "command": ["etcd", *(f"--{flag}=x" for flag in flags)]}
     host = machine(
-        {"/etc/kubernetes/manifests/etcd.yaml": render.dump({"spec": {"containers": [container]}})}
+        {"/etc/kubernetes/manifests/etcd.yaml": yaml_text.dump({"spec": {"containers": [container]}})}
     )
     monkeypatch.setattr(upgrade_snapshot, "run_to_end", lambda *_: log)
     step = v2_store.RequireEmptyV2Store(id="upgrade/v2-store", title="", on="w-1")

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.spec import ClusterSpec
@@ -44,7 +44,7 @@ class Cluster:
     """A cluster with one control plane and one worker."""
 
     def __init__(self, text: str = "{}") -> None:
-        fields = {"kubernetesVersion": "v1.37.3", **render.load(text)}
+        fields = {"kubernetesVersion": "v1.37.3", **yaml_text.load(text)}
         self.spec = ClusterSpec.model_validate_json(json.dumps(fields))
         self.host = machine()
         self.host.free = 1 << 40

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.actions.machine import cluster_access
 from kubeboot.kube.clients import client, kubeconfig
 from tests.fakes import tls
@@ -31,7 +31,7 @@ def written(cluster: dict[str, Any], user: dict[str, Any] | None, **more: Any) -
         "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
         "current-context": "x",
     }
-    return render.dump({**config, **more}).encode()
+    return yaml_text.dump({**config, **more}).encode()
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kubeboot import clocks, render
+from kubeboot import clocks, yaml_text
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.config import derived
 from kubeboot.config.spec import ClusterSpec
@@ -110,7 +110,7 @@ def test_kubeadm_config_matches_kubeadm_without_environment_variable_values(reco
     theirs = recorded["ConfigMap", "kubeadm-config"]
     ours = configmaps.kubeadm_config(SPEC, WHERE)
     assert ours["metadata"] == theirs["metadata"]
-    read = [render.load(obj["data"]["ClusterConfiguration"]) for obj in (ours, theirs)]
+    read = [yaml_text.load(obj["data"]["ClusterConfiguration"]) for obj in (ours, theirs)]
     tuned = [{"name": name, "value": value} for name, value in derived.CONTROLLER_MANAGER_FLAGS]
     server = {**read[1]["apiServer"], "extraEnvs": [{"name": "GODEBUG", "value": ""}]}
     assert read[0] == {**read[1], "apiServer": server, "controllerManager": {"extraArgs": tuned}}
@@ -119,7 +119,7 @@ def test_kubeadm_config_matches_kubeadm_without_environment_variable_values(reco
 def test_cluster_info_matches_kubeadm(recorded: Recorded) -> None:
     theirs = recorded["ConfigMap", "cluster-info"]
     ours = configmaps.cluster_info(b"CA", WHERE)
-    read = [render.load(obj["data"]["kubeconfig"]) for obj in (ours, theirs)]
+    read = [yaml_text.load(obj["data"]["kubeconfig"]) for obj in (ours, theirs)]
     assert [config["clusters"] for config in read] == [read[1]["clusters"]] * 2
     assert not any(config["users"] or config["contexts"] for config in read)
 
@@ -150,8 +150,8 @@ def test_machine_specific_settings_are_omitted_from_the_cluster_config() -> None
     )
     text = configmaps.kubeboot_config(spec, WHERE)["data"]["cluster.yaml"]
     assert "only-here" not in text and "/srv/bundle" not in text
-    assert render.load(text)["artifacts"] == {"imageRepository": "r.example"}
-    assert render.load(text)["controlPlaneEndpoint"] == WHERE
+    assert yaml_text.load(text)["artifacts"] == {"imageRepository": "r.example"}
+    assert yaml_text.load(text)["controlPlaneEndpoint"] == WHERE
 
 
 WORDS = st.text(st.characters(codec="utf-8", exclude_categories=("Cs", "Cc")), max_size=20)

@@ -6,7 +6,7 @@ import base64
 
 import pytest
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.components.node.leave import MoveEndpoint
 from kubeboot.config.node import NodeSettings
@@ -44,7 +44,7 @@ def cluster(api: FakeApi, *, earlier: bool = False) -> FakeApi:
     """Add the objects that init creates. `earlier` selects the old format, with values in the ConfigMap."""
     made = configmaps.kubeboot_config(SPEC, "a.b:8443")
     if earlier:
-        made["data"]["cluster.yaml"] = render.dump(configmaps.cluster_document(SPEC, "a.b:8443"))
+        made["data"]["cluster.yaml"] = yaml_text.dump(configmaps.cluster_document(SPEC, "a.b:8443"))
     elif not isinstance(api, Allowed):
         api.apply(*environment.objects(SPEC))
     api.apply(made)

@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.cluster.addons import WORKLOADS
 from kubeboot.components.cluster.cluster_info import EnsureClusterInfo
 from kubeboot.components.network import flannel
@@ -122,10 +122,10 @@ def _parse_file(name: str, text: str) -> object:
         if name == "Corefile":
             return [" ".join(line.split()) for line in text.splitlines() if line.strip()]
         if name == "config.conf":
-            return component_config.without_zeros(render.load_untrusted(text))
+            return component_config.without_zeros(yaml_text.load_untrusted(text))
         if name in ("kubeconfig", "kubeconfig.conf"):
-            config = render.load_untrusted(text)
+            config = yaml_text.load_untrusted(text)
             return {**config["clusters"][0]["cluster"], "users": config.get("users") or None}
-        return render.load_untrusted(text) if name.endswith(".json") else text
+        return yaml_text.load_untrusted(text) if name.endswith(".json") else text
     except (ValueError, LookupError, TypeError, AttributeError):
         return text

@@ -6,7 +6,7 @@ import functools
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.node.pool_markers import marker
 from kubeboot.config import derived, pool_marks, security
 from kubeboot.config.derived import value_at
@@ -104,7 +104,7 @@ def _component_fields(component: Component) -> Iterator[str]:
 
 
 def _patch_fields(patch: Patch) -> Iterator[tuple[str, Condition]]:
-    for change in render.load_all(patch.patch):
+    for change in yaml_text.load_all(patch.patch):
         if isinstance(change, Mapping):
             yield from ((name, always) for name in _leaves(documents.normalize(change)))
             continue

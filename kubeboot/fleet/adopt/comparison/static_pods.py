@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.config import etcd_flags
@@ -35,7 +35,7 @@ class PodChange:
     @property
     def future(self) -> dict[str, Any]:
         """The manifest that will be written."""
-        return dict(render.load(self.pod.render("", self.present)))
+        return dict(yaml_text.load(self.pod.render("", self.present)))
 
 
 def read(host: HostView, plan: Plan) -> tuple[PodChange, ...]:
@@ -64,7 +64,7 @@ def read_settings(change: PodChange, requested: Sequence[Rule] = ()) -> PodSetti
     pod = static_pod.with_user_settings(
         change.pod, Component(extra_envs=variables, extra_volumes=settings.volumes)
     )
-    found, planned = render.load_untrusted(change.manifest), dataclasses.replace(change, pod=pod).future
+    found, planned = yaml_text.load_untrusted(change.manifest), dataclasses.replace(change, pod=pod).future
     fixed = f"containers.{name}.command|containers.{name}.image|paths|metadata.name*|kind|apiVersion"
     differences = between(_subject(pod), _normalize(found, name), _normalize(planned, name))
     patchable = (each for each in differences if not matches(each.field, fixed))
@@ -89,7 +89,7 @@ def compare(change: PodChange, spec: ClusterSpec) -> Iterator[Difference]:
     """Yield all differences between the manifest and the one that replaces it."""
     name = change.pod.name
     before, after = (
-        _normalize(each, name) for each in (render.load_untrusted(change.manifest), change.future)
+        _normalize(each, name) for each in (yaml_text.load_untrusted(change.manifest), change.future)
     )
     if name == "etcd":
         for container in (each["spec"]["containers"][name] for each in (before, after)):

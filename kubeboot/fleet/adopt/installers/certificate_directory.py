@@ -9,7 +9,7 @@ import posixpath
 import re
 from collections.abc import Iterator
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.host.api import HostView
 from kubeboot.paths import PKI_DIR
 from kubeboot.preflight.model import Finding
@@ -38,7 +38,7 @@ def as_usual_manifest(manifest: bytes, directory: str | None) -> bytes:
     if usual == manifest:
         return manifest
     try:
-        pod = render.load_untrusted(usual)
+        pod = yaml_text.load_untrusted(usual)
         containers = pod["spec"]["containers"]
         for container in containers:
             mounts = container.get("volumeMounts") or []
@@ -49,7 +49,7 @@ def as_usual_manifest(manifest: bytes, directory: str | None) -> bytes:
             pod["spec"]["volumes"].append({"name": _VOLUME, "hostPath": source})
     except (ValueError, LookupError, TypeError, AttributeError):
         return manifest  # Its reader reports that it is damaged.
-    return render.dump(pod).encode()
+    return yaml_text.dump(pod).encode()
 
 
 def describe(host: HostView) -> Iterator[Finding]:

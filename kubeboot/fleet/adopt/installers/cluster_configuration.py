@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, yaml_text
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.config import derived, existing_cluster, syntax, versions, yaml_document
 from kubeboot.config.kubeadm import kubeadm_documents
@@ -44,7 +44,7 @@ def read_document(api: ApiView) -> dict[str, Any]:
         message = f"the cluster has no {_NAME}, from which kubeboot reads its configuration"
         raise errors.Unreachable(message, hint=hint, reason=cluster.NOT_KUBEBOOT)
     try:
-        return dict(render.load_untrusted(text))
+        return dict(yaml_text.load_untrusted(text))
     except (ValueError, TypeError) as error:
         message = f"{_NAME} has no valid {configmaps.KUBEADM_KEY}: {error}"
         raise errors.ConfigInvalid(message, hint=hint, reason="KB_CLUSTER_CONFIG") from None
@@ -53,7 +53,7 @@ def read_document(api: ApiView) -> dict[str, Any]:
 def read_spec(api: ApiView, control_plane: HostView | None) -> ClusterSpec:
     """Return the cluster's settings. Raise ConfigProblems only for fields that kubeadm would reject too."""
     fields = {**_without_manifest_fields(read_document(api)), "apiVersion": kubeadm_documents.API_VERSION}
-    [document], _ = yaml_document.parse(render.dump(fields), _NAME)
+    [document], _ = yaml_document.parse(yaml_text.dump(fields), _NAME)
     translated = kubeadm_documents.translate(document, configmaps.KUBEADM_KEY)
     spec, problems = validate(translated.layer.data, translated.layer.origins)
     if spec is None or translated.problems:

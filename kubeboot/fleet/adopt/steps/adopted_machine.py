@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import clocks, errors, render
+from kubeboot import clocks, errors, templating, yaml_text
 from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.certificate import SERVER_LINK
@@ -60,14 +60,14 @@ def file_steps(host: str, kubelet: KeptKubelet, *, has_kubeadm: bool) -> tuple[S
         "adopt/kubelet-settings",
         "Keep the kubelet's custom settings",
         kubelet_service.ADOPTED_CONFIG,
-        _HEADER + render.dump({**_KIND, **kubelet.settings}),
+        _HEADER + yaml_text.dump({**_KIND, **kubelet.settings}),
         0o600,
     )
     guard = (
         "adopt/kubeadm",
         "Install a kubeadm guard that lists the equivalent kubeboot commands",
         KUBEADM_GUARD,
-        render.template("adoption/kubeadm.sh"),
+        templating.template("adoption/kubeadm.sh"),
         0o755,
     )
     unit = files.EnsureFile(

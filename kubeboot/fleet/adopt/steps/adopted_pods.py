@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
-from kubeboot import render
+from kubeboot import yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.config import own_address
@@ -49,7 +49,7 @@ class PodSettings:
 def read_settings(pod: StaticPod, manifest: bytes) -> PodSettings:
     """Return the manifest's flags, variables and volumes that `pod` lacks; raise ValueError if damaged."""
     try:
-        spec = render.load_untrusted(manifest)["spec"]
+        spec = yaml_text.load_untrusted(manifest)["spec"]
         container = next(each for each in spec["containers"] if each["name"] == pod.name)
         flags = _by_name(static_pod.parse_flags((*container["command"][1:], *(container.get("args") or ()))))
         mounts = tuple(_mounts(spec, container))

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import clocks, render
+from kubeboot import clocks, templating, yaml_text
 from kubeboot.components.kubelet.certificate import SERVER_LINK
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -27,14 +27,14 @@ def test_only_the_files_that_a_machine_needs_are_written() -> None:
     settings: Any = adopted_machine.file_steps(
         "w-1", adopted_machine.KeptKubelet({"maxPods": None}), has_kubeadm=False
     )
-    assert [render.load(step.data)["maxPods"] for step in settings] == [None]
+    assert [yaml_text.load(step.data)["maxPods"] for step in settings] == [None]
 
 
 def kubeadm(directory: Path, line: str) -> subprocess.CompletedProcess[str]:
     """Run the guard script in front of a fake kubeadm that prints its arguments."""
     (directory / "kubeadm").write_text('#!/bin/sh\necho "kubeadm $*"\n')
     (directory / "kubeadm").chmod(0o755)
-    script = render.template("adoption/kubeadm.sh").replace("/usr/local/bin", str(directory))
+    script = templating.template("adoption/kubeadm.sh").replace("/usr/local/bin", str(directory))
     return subprocess.run(("sh", "-c", script, "sh", *line.split()), capture_output=True, text=True)
 
 

@@ -8,22 +8,22 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import render
+from kubeboot import templating, yaml_text
 
 
 @pytest.mark.parametrize(
     ("text", "written"), [("/etc/ssl/ca.pem", '"/etc/ssl/ca.pem"'), ("/etc/🔑/ca.pem", '"/etc/🔑/ca.pem"')]
 )
 def test_a_toml_string_has_no_unnecessary_escapes(text: str, written: str) -> None:
-    assert render.toml_string(text) == written
+    assert templating.toml_string(text) == written
 
 
 @given(st.text(st.characters(codec="utf-8") | st.sampled_from('"\\\x00\x1b\x7f\n\u2028🔑')))
 def test_any_text_survives_a_round_trip_as_a_toml_string(text: str) -> None:
-    assert tomllib.loads(f"found = {render.toml_string(text)}") == {"found": text}
+    assert tomllib.loads(f"found = {templating.toml_string(text)}") == {"found": text}
 
 
 @given(st.text(st.characters(codec="utf-8") | st.sampled_from('"\\\x00\x1b\x7f\n\u2028🔑')))
 def test_any_text_survives_a_round_trip_as_a_one_line_yaml_scalar(text: str) -> None:
-    written = render.quoted(text)
-    assert render.load(f"found: {written}") == {"found": text} and "\n" not in written
+    written = yaml_text.quoted(text)
+    assert yaml_text.load(f"found: {written}") == {"found": text} and "\n" not in written
