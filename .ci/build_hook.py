@@ -12,8 +12,8 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 _COMPILE = """
 import pathlib, sys
 sys.path.insert(0, sys.argv[1])
-from kubeboot import render
-render.compile_templates(pathlib.Path(sys.argv[2]))
+from kubeboot.base import templating
+templating.compile_templates(pathlib.Path(sys.argv[2]))
 """
 
 

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from kubeboot import retries, system, waiting
+from kubeboot.base import retries, system, waiting
 from tests.runner import WORKERS
 
 # Test machines are busy with other work, so the duration of an example says nothing about the code.

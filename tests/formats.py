@@ -22,14 +22,14 @@ from unittest import mock
 import click
 
 import kubeboot
-from kubeboot import errors
-from kubeboot.actions.status import status
+from kubeboot.base import errors
 from kubeboot.cli import app
 from kubeboot.cli.output import json_lines
 from kubeboot.config import phases, schema
 from kubeboot.engine import events, undo
 from kubeboot.engine.plan import Plan
 from kubeboot.inventory import ansible
+from kubeboot.operations.status import status
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import Finding
 from tests.fakes import commands

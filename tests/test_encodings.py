@@ -17,14 +17,14 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import errors, user_files
-from kubeboot.actions.access import signing
-from kubeboot.actions.charts import chart_values
-from kubeboot.actions.machine import cluster_access, user_kubeconfig
 from kubeboot.artifacts import http, registry, signatures
 from kubeboot.artifacts.lock import UserLock
+from kubeboot.base import errors, user_files
 from kubeboot.cli import backup_options, logins, secret_options
+from kubeboot.cluster.charts import chart_values
+from kubeboot.cluster.machine import cluster_access, user_kubeconfig
 from kubeboot.config import loader
+from kubeboot.operations.access import signing
 from kubeboot.pki import pem
 from tests.fakes.pki import authority
 

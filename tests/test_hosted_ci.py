@@ -16,8 +16,8 @@ import yaml
 from packagelib import release
 from packagelib.release import LOCK, TOP
 
-from kubeboot import yaml_text
 from kubeboot.artifacts import lock
+from kubeboot.base import yaml_text
 from tests.runner import options
 
 WORKFLOWS = {path.stem: yaml.safe_load(path.read_text()) for path in TOP.glob(".github/workflows/*.yml")}

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from kubeboot import bugs, clocks, errors, malformed, waiting, yaml_text
+from kubeboot.base import bugs, clocks, errors, malformed, waiting, yaml_text
 from kubeboot.components.workloads import heartbeats, replicas
 from kubeboot.engine import journal
 from kubeboot.fleet.access import connect

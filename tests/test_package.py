@@ -26,7 +26,7 @@ from packagelib import command_tree, main, manpage, pyz, sbom, unpack, wheels
 from packaging.utils import canonicalize_name
 
 import kubeboot
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli import app
 from tests.every import every
 from tests.pyz_support import THIS, pack, wheel

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors, ownership, user_files
+from kubeboot.base import errors, ownership, user_files
 from kubeboot.cli.commands import etcd_member
-from kubeboot.fleet.access import kubeconfig
-from kubeboot.fleet.backup import backup_file
-from kubeboot.fleet.up import saved_identity
+from kubeboot.operations.backup import backup_file
+from kubeboot.operations.kubeconfig import kubeconfig
+from kubeboot.operations.up import saved_identity
 
 INVOKER, STRANGER = 4001, 4002
 

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import kubeboot
-from kubeboot.actions.verify.model import Check
+from kubeboot.operations.verify.model import Check
 
 UNKNOWN = "…"
 """Stands for text that is known only at run time."""
@@ -31,7 +31,7 @@ def read() -> Iterator[tuple[str, str, str]]:
     for path, code in sorted(texts.items()):
         if any(word in code for word in (*classes, "Subject(", "packages.missing(")):
             yield from ((path, name, level) for name, level in read_module(code, classes))
-    yield from (("actions/verify/model.py", check.value, "error") for check in Check)
+    yield from (("operations/verify/model.py", check.value, "error") for check in Check)
 
 
 def read_module(code: str, classes: Collection[str]) -> Iterator[tuple[str, str]]:

@@ -4,7 +4,7 @@
   text: >-
     `preflight`, `up`, `init`, `join` and `restore` run [these checks](preflight.md) on each machine. `doctor` and `adopt`
     run those that apply to a machine that has joined, and `addon enable` checks the addon's addresses and ports.
-  sources: [preflight/, actions/addons/, actions/setup/readable_passwords.py]
+  sources: [preflight/, operations/addons/, cluster/setup/readable_passwords.py]
   tables:
     Machine:
       IsPrivilegedUser: The command does not run as root.
@@ -182,7 +182,7 @@
 
 - title: Doctor
   text: "[`doctor`](doctor.md) reports these in addition to the [preflight findings](#preflight)."
-  sources: [actions/doctor/, actions/state/, fleet/doctor.py]
+  sources: [operations/doctor/, cluster/state/]
   tables:
     Services and files:
       NotExamined: The machine could not be examined over SSH. It is a warning for a machine of the cluster that your list lacks.
@@ -310,7 +310,7 @@
   text: >-
     [`verify`](verify.md) reports each check as passed, failed or skipped, and gives [doctor's findings](#doctor) as the
     causes of a failure.
-  sources: [actions/verify/]
+  sources: [operations/verify/]
   tables:
     "":
       pod: The Node is not Ready, or cannot start two pods with an address of each IP family.
@@ -331,7 +331,7 @@
   text: >-
     [`upgrade`](upgrade.md) also checks its [drains](#drains-and-outages), and the
     [parts that you manage](#parts-that-you-manage).
-  sources: [fleet/upgrade/, preflight/upgrade.py, preflight/component_flags.py, preflight/kubelet_settings.py]
+  sources: [operations/upgrade/, preflight/upgrade.py, preflight/component_flags.py, preflight/kubelet_settings.py]
   tables:
     "":
       NodeNotReady: A control plane is not Ready.
@@ -369,7 +369,7 @@
     `upgrade` and `os` check what their drains and restarts would interrupt. Removals and `doctor` also look for
     [pods that could not start again](applications.md#what-the-plan-reports).
   sources: [preflight/evictions.py, preflight/admission.py, preflight/outages.py, preflight/replacements.py, fleet/runs/outages.py,
-    actions/workloads/pool_checks.py]
+    cluster/workloads/pool_checks.py]
   tables:
     "":
       BlockedBudget: A PodDisruptionBudget would block a drain. It is a warning if an operator manages the budget or its pods.
@@ -391,7 +391,7 @@
 
 - title: OS updates
   text: "[`os upgrade` and `os reboot`](os.md) also check their [drains](#drains-and-outages)."
-  sources: [fleet/maintenance/]
+  sources: [operations/os/]
   tables:
     "":
       ClusterUnhealthy: The cluster is unhealthy, and no further machine is changed until it recovers.
@@ -407,7 +407,7 @@
 
 - title: Restores
   text: "[`restore`](restore.md) also runs [preflight](#preflight) on its new machines."
-  sources: [fleet/backup/]
+  sources: [operations/backup/]
   tables:
     "":
       RestoreSpace: etcd's disk has too little free space for the snapshot.
@@ -419,7 +419,7 @@
 
 - title: Network changes
   text: "`up` runs these checks before it [adds IPv6](addresses.md) or [switches the encryption](pod-network.md) of pod traffic."
-  sources: [fleet/ipv6/, fleet/network_switch/, fleet/runs/network_change.py]
+  sources: [operations/up/ipv6/, operations/up/network_switch/, fleet/runs/network_change.py]
   tables:
     "":
       NodesMissing: All Nodes must change together, but some are unreachable, left out, not Ready or at a new address.
@@ -435,7 +435,7 @@
   text: >-
     [`adopt`](adopt.md) also reports [preflight](#preflight) errors, and the
     [parts that you manage](#parts-that-you-manage).
-  sources: [fleet/adopt/]
+  sources: [operations/adopt/]
   tables:
     The cluster and its installer:
       Installer: kubespray, KubeKey or KubeOne created the cluster, and must not run on it again.

@@ -10,9 +10,10 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-from kubeboot import __version__, errors, yaml_text
+from kubeboot import __version__
 from kubeboot.artifacts import lock, releases, sources, upstream
 from kubeboot.artifacts.download import ProgressCallbacks
+from kubeboot.base import errors, yaml_text
 from kubeboot.config import addons, versions
 from kubeboot.config.spec import Artifacts
 

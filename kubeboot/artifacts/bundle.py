@@ -23,10 +23,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import IO, Any
 
-from kubeboot import errors
 from kubeboot.artifacts import api, oci
 from kubeboot.artifacts.api import CHUNK
-from kubeboot.tar_headers import CheckedHeader
+from kubeboot.base import errors
+from kubeboot.base.tar_headers import CheckedHeader
 
 FORMAT = "1"
 FORMAT_OF_SEVERAL = "2"

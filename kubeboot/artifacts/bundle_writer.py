@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
-from kubeboot import errors, user_files
 from kubeboot.artifacts import api, bundle, oci
 from kubeboot.artifacts.cache import read_chunks
 from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.base import errors, user_files
 
 
 @dataclasses.dataclass(frozen=True)

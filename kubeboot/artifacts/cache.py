@@ -11,9 +11,9 @@ import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from kubeboot import errors
 from kubeboot.artifacts.api import CHUNK
 from kubeboot.artifacts.http import invalid_artifact
+from kubeboot.base import errors
 
 SYSTEM_DIRECTORY = Path("/var/cache/kubeboot")
 MIN_FREE_SPACE = 64 << 20

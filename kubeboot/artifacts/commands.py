@@ -7,7 +7,6 @@ import dataclasses
 from collections.abc import Sequence
 from pathlib import Path
 
-from kubeboot import system
 from kubeboot.artifacts import api, bundle_writer, directory, push, signatures, sources, tools
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks
@@ -16,6 +15,7 @@ from kubeboot.artifacts.lock import LockData
 from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.registry import Registries
 from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.base import system
 from kubeboot.config import versions
 from kubeboot.config.spec import ClusterSpec
 

@@ -11,7 +11,6 @@ import dataclasses
 from collections.abc import Iterator
 from pathlib import Path
 
-from kubeboot import user_files
 from kubeboot.artifacts import cache, oci, source
 from kubeboot.artifacts.http import invalid_artifact
 from kubeboot.artifacts.lock import Entry, LockData, UserLock
@@ -19,6 +18,7 @@ from kubeboot.artifacts.mirrors import Reference
 from kubeboot.artifacts.releases import ImageRef, Release
 from kubeboot.artifacts.source import ReleaseSource, image_annotations, read_manifest
 from kubeboot.artifacts.upstream import missing_entries
+from kubeboot.base import user_files
 
 LOCK = "lock.yaml"
 _PULL_COMPLETE = "create a complete directory with `kubeboot artifacts pull --to DIRECTORY`"

@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlsplit
 
-from kubeboot import errors, retries
 from kubeboot.artifacts import chosen_versions, http
 from kubeboot.artifacts.cache import Cache, PartialDownload
 from kubeboot.artifacts.http import (
@@ -26,6 +25,7 @@ from kubeboot.artifacts.http import (
     TooSlow,
     invalid_artifact,
 )
+from kubeboot.base import errors, retries
 
 MAX_SIZE = 8 << 30
 """Maximum bytes of a file whose size is unknown."""

@@ -20,9 +20,19 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from kubeboot import answer_limits, connections, errors, retries, system, timeouts, tls, user_files, waiting
-from kubeboot.answer_limits import AnswerLimits
 from kubeboot.artifacts.proxy_variables import is_exempt, proxy_variable
+from kubeboot.base import (
+    answer_limits,
+    connections,
+    errors,
+    retries,
+    system,
+    timeouts,
+    tls,
+    user_files,
+    waiting,
+)
+from kubeboot.base.answer_limits import AnswerLimits
 
 if TYPE_CHECKING:
     import httpcore2
@@ -150,7 +160,7 @@ class HttpClient:
     def _pool(self, url: str) -> httpcore2.ConnectionPool:
         import httpcore2
 
-        from kubeboot import http_backend
+        from kubeboot.base import http_backend
 
         proxy_url = proxy_for(url, self._environ)
         with self._lock:

@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, user_files, waiting, yaml_text
 from kubeboot.artifacts.http import invalid_artifact
+from kubeboot.base import errors, user_files, waiting, yaml_text
 from kubeboot.config import yaml_mistakes
 
 FORMAT = 1

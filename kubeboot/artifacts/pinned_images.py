@@ -11,10 +11,10 @@ import dataclasses
 from collections.abc import Mapping
 from pathlib import Path
 
-from kubeboot import errors
 from kubeboot.artifacts import http, oci
 from kubeboot.artifacts.cache import Cache
 from kubeboot.artifacts.registry import Registries
+from kubeboot.base import errors
 
 _OF_MIRROR = (
     "copy the image to the mirror with all its architectures; or, as after `kubeboot bundle push`, run"

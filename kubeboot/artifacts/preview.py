@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from kubeboot import user_files
 from kubeboot.artifacts import cache, commands, directory, oci, sources, upstream
 from kubeboot.artifacts.http import invalid_artifact
 from kubeboot.artifacts.lock import LockData
 from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.base import user_files
 from kubeboot.config.spec import ClusterSpec
 
 

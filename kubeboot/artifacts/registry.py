@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
-from kubeboot import errors, user_files
 from kubeboot.artifacts import download, http, oci
 from kubeboot.artifacts.download import DownloadRequest
 from kubeboot.artifacts.http import Body, ChecksumMismatch, DownloadError, HttpClient, Response
 from kubeboot.artifacts.mirrors import Mirrors, Reference
 from kubeboot.artifacts.oci import INDEXES, MANIFESTS, Manifest
-from kubeboot.quoting import arg
+from kubeboot.base import errors, user_files
+from kubeboot.base.quoting import arg
 
 ACCEPT = ", ".join((*INDEXES, *MANIFESTS))
 T = TypeVar("T")

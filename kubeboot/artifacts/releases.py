@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
-from kubeboot import installation, yaml_text
 from kubeboot.artifacts import lock
 from kubeboot.artifacts.http import invalid_artifact
+from kubeboot.base import installation, yaml_text
 from kubeboot.config import versions
 from kubeboot.migrations.artifacts import LATER_BINARIES
 

@@ -15,10 +15,10 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from kubeboot import errors, user_files
 from kubeboot.artifacts.api import CHUNK
 from kubeboot.artifacts.bundle import HEAD_SIZE, BundleReader
-from kubeboot.quoting import arg
+from kubeboot.base import errors, user_files
+from kubeboot.base.quoting import arg
 
 NAMESPACE = "kubeboot-bundle"
 """A signature that the same key has made for another purpose, such as a Git commit, is not accepted."""

@@ -15,7 +15,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol, TypeVar, runtime_checkable
 
-from kubeboot import unknown
 from kubeboot.artifacts import api, cache, oci
 from kubeboot.artifacts.api import CHUNK
 from kubeboot.artifacts.bundle import COMPONENT, CONTAINERD_NAME, REFERENCE_NAME
@@ -23,7 +22,8 @@ from kubeboot.artifacts.http import Unavailable, invalid_artifact
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.oci import Manifest
 from kubeboot.artifacts.releases import Executable, ImageRef, Release
-from kubeboot.tar_headers import CheckedHeader
+from kubeboot.base import unknown
+from kubeboot.base.tar_headers import CheckedHeader
 
 T = TypeVar("T")
 

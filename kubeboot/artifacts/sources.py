@@ -7,7 +7,6 @@ import os
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from kubeboot import errors
 from kubeboot.artifacts import cache, chosen_versions, directory, recorded, registry, releases, signatures
 from kubeboot.artifacts.api import Binary, Catalog
 from kubeboot.artifacts.bundle import Bundle
@@ -19,10 +18,11 @@ from kubeboot.artifacts.provenance import Publishers
 from kubeboot.artifacts.registry import Credentials
 from kubeboot.artifacts.source import Inspect, ReleaseSource, locked_executable
 from kubeboot.artifacts.upstream import Upstream, UpstreamSettings
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.config import addons, cilium_notes, endpoint, existing_cluster, versions
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.migrations.artifacts import LATER_IMAGES
-from kubeboot.quoting import arg
 
 SYSTEM_LOCK = Path("/etc/kubeboot/lock.yaml")
 

@@ -17,7 +17,6 @@ import tempfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from kubeboot import errors, system, timeouts
 from kubeboot.artifacts import cache, http, lock, recorded, releases, sources
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks
@@ -26,6 +25,7 @@ from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.releases import Executable, Release
 from kubeboot.artifacts.source import ReleaseSource, Storage
 from kubeboot.artifacts.upstream import Upstream
+from kubeboot.base import errors, system, timeouts
 from kubeboot.config import cilium
 from kubeboot.config.spec import Artifacts, ClusterSpec
 

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlsplit
 
-from kubeboot import errors
 from kubeboot.artifacts import chosen_versions, http, oci, provenance, source
 from kubeboot.artifacts.cache import Cache, file_sha256
 from kubeboot.artifacts.download import (
@@ -30,6 +29,7 @@ from kubeboot.artifacts.pinned_images import PinnedImages
 from kubeboot.artifacts.registry import Credentials, Registries
 from kubeboot.artifacts.releases import Release
 from kubeboot.artifacts.source import Inspect, Places, RemoteFile, Storage, read_manifest
+from kubeboot.base import errors
 from kubeboot.config import kubernetes_yaml
 
 _REDIRECT_SECONDS = 60.0

@@ -9,11 +9,11 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.cli import options
 from kubeboot.cli.command import Command
 from kubeboot.cli.commands.init import init
-from kubeboot.quoting import arg
 
 _SETTINGS_OF_INIT = (
     "kubernetes_version",

@@ -10,7 +10,8 @@ from urllib.parse import urlsplit
 
 import click
 
-from kubeboot import errors, printable, unknown, user_files
+from kubeboot.base import errors, printable, unknown, user_files
+from kubeboot.base.quoting import arg
 from kubeboot.cli import fleet_options, fleet_selection
 from kubeboot.cli.cluster_files import SavedFiles
 from kubeboot.cli.cluster_resolver import Resolver
@@ -18,14 +19,13 @@ from kubeboot.cli.fleet_selection import Fleet
 from kubeboot.cli.runtime import Examined, Runtime, current_runtime
 from kubeboot.components.cluster import identity, succession
 from kubeboot.config.spec import ClusterSpec, HostEntry, SshDefaults
-from kubeboot.fleet.access import kubeconfig
 from kubeboot.fleet.discovery import from_addresses
 from kubeboot.fleet.options import FleetResult
-from kubeboot.fleet.up import saved_files, saved_identity
 from kubeboot.host.api import HostTarget
 from kubeboot.host.local import LocalView
 from kubeboot.inventory import addresses, model
-from kubeboot.quoting import arg
+from kubeboot.operations.kubeconfig import kubeconfig
+from kubeboot.operations.up import saved_files, saved_identity
 
 _ROLES: tuple[Literal["control-plane", "worker"], ...] = ("control-plane", "worker")
 

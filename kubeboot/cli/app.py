@@ -12,7 +12,7 @@ import click
 from click.core import ParameterSource
 
 import kubeboot
-from kubeboot import bugs, errors, printable
+from kubeboot.base import bugs, errors, printable
 from kubeboot.cli.command import Group, guess
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.habits import translate

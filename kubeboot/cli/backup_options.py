@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.cli import options, prompt, secret_options
 from kubeboot.cli.runtime import Runtime
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
-    from kubeboot.fleet.backup.backup_file import Credentials
+    from kubeboot.operations.backup.backup_file import Credentials
 
 _VARIABLE = "KUBEBOOT_PASSPHRASE"
 
@@ -39,7 +39,7 @@ def _read_passphrase_file(path: str) -> str:
     """Return the first line. A file that may have encrypted a backup with another passphrase is refused."""
     import json
 
-    from kubeboot import user_files
+    from kubeboot.base import user_files
 
     with secret_options.reading(path, "--passphrase-file"):
         data = user_files.read_argument(path, secret_options.MAX_FILE_BYTES)
@@ -118,7 +118,7 @@ def read_recipients(params: Mapping[str, Any]) -> tuple[str, ...]:
 
 def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials:
     """Return the credentials for decryption. With --identity, the passphrase unlocks the SSH key."""
-    from kubeboot.fleet.backup.backup_file import Credentials
+    from kubeboot.operations.backup.backup_file import Credentials
     from kubeboot.pki import age
 
     given = read_passphrase(runtime, params)

@@ -5,17 +5,17 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Sequence
 
-from kubeboot import errors, printable, read_only, retries, unknown
-from kubeboot.actions.doctor import examination, symptoms
-from kubeboot.actions.doctor.context import MachineAccess
-from kubeboot.actions.doctor.examination import Diagnosis
-from kubeboot.actions.machine import affiliation
+from kubeboot.base import errors, printable, read_only, retries, unknown
+from kubeboot.base.errors import Symptom
+from kubeboot.base.paths import ADMIN_CONF
 from kubeboot.cli.runtime import Examined, Runtime
+from kubeboot.cluster.machine import affiliation
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.errors import Symptom
 from kubeboot.host.local import LocalView
 from kubeboot.kube.objects.names import shortened
-from kubeboot.paths import ADMIN_CONF
+from kubeboot.operations.doctor import examination, symptoms
+from kubeboot.operations.doctor.context import MachineAccess
+from kubeboot.operations.doctor.examination import Diagnosis
 from kubeboot.preflight.model import Finding
 
 _MOST_EXAMINED = 8
@@ -91,11 +91,11 @@ def _examine(runtime: Runtime, examined: Examined, nodes: Collection[str]) -> Di
     if examined.machines is None:
         access = MachineAccess(LocalView(), api=examined.api)
         return examination.examine(examined.spec, examined.kubeconfig or ADMIN_CONF, access)
-    from kubeboot.fleet import doctor
     from kubeboot.fleet.discovery.members import node_name
+    from kubeboot.operations.doctor import over_ssh
 
     inventory, prompter = examined.machines
     chosen = [each for each in inventory.machines if {each.name, node_name(each)} & {*nodes}][:_MOST_EXAMINED]
     planes = inventory.with_role("control_plane")
     chosen += planes[:1] if chosen else (*planes, *inventory.with_role("etcd"))
-    return doctor.diagnose(inventory, prompter, examined.spec, list({each.name: None for each in chosen}))
+    return over_ssh.diagnose(inventory, prompter, examined.spec, list({each.name: None for each in chosen}))

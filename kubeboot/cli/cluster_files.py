@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, ownership, unknown, user_files
+from kubeboot.base import errors, ownership, unknown, user_files
+from kubeboot.base.quoting import arg
 from kubeboot.cli import config_flags
 from kubeboot.cli.removed_clusters import RemovedClusters
 from kubeboot.cli.runtime import Runtime
 from kubeboot.config import yaml_document
 from kubeboot.config.schema import KIND
-from kubeboot.fleet.up import saved_identity
 from kubeboot.migrations import saved_files as earlier_files
-from kubeboot.quoting import arg
+from kubeboot.operations.up import saved_identity
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import OpenHost
@@ -180,8 +180,8 @@ class SavedFiles:
 
         Those that precede the administrators' `group` are replaced too.
         """
-        from kubeboot.fleet.access import kubeconfig
-        from kubeboot.fleet.up import saved_files
+        from kubeboot.operations.kubeconfig import kubeconfig
+        from kubeboot.operations.up import saved_files
 
         def renew(path: Path) -> None:
             has_former_ca = is_rotated and any(saved_identity.find_kubeconfigs(path))
@@ -200,8 +200,8 @@ class SavedFiles:
 
     def newest_group(self, authority: bytes) -> str:
         """Return the newest administrators' group in the kubeconfigs for the cluster with this CA."""
-        from kubeboot.fleet.up import saved_files
         from kubeboot.kube.bootstrap import administrators
+        from kubeboot.operations.up import saved_files
 
         return administrators.newest(*(saved_files.newest_group(path, authority) for path in self._paths()))
 

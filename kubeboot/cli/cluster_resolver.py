@@ -16,10 +16,9 @@ from urllib.parse import urlsplit
 
 import click
 
-from kubeboot import errors, retries, unknown, user_files
-from kubeboot.actions.machine import affiliation, named_cluster, user_kubeconfig
-from kubeboot.actions.machine.named_cluster import Found, Named
-from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
+from kubeboot.base import errors, retries, unknown, user_files
+from kubeboot.base.paths import ADMIN_CONF
+from kubeboot.base.quoting import arg
 from kubeboot.cli import cluster_files, cluster_sources, config_flags, preloading, unasked_files
 from kubeboot.cli.cluster_files import ClusterFile
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, THIS_MACHINE, Choice, Kind, Source, Trait
@@ -27,14 +26,15 @@ from kubeboot.cli.effects import EFFECTS, Effect
 from kubeboot.cli.machine_lists import MachineLists
 from kubeboot.cli.removed_clusters import Place, RemovedClusters
 from kubeboot.cli.runtime import current_runtime
+from kubeboot.cluster.machine import affiliation, named_cluster, user_kubeconfig
+from kubeboot.cluster.machine.named_cluster import Found, Named
+from kubeboot.cluster.machine.user_kubeconfig import UserKubeconfig
 from kubeboot.components.cluster import drill_machine, succession
 from kubeboot.host.api import CommandFailed, HostTarget, HostView
 from kubeboot.inventory import comparison
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView
 from kubeboot.kube.objects import cluster
-from kubeboot.paths import ADMIN_CONF
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.cluster_probe import Survey

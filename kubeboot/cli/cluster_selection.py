@@ -11,15 +11,17 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors, read_only, unknown
-from kubeboot.actions.machine import cluster_access, named_cluster, user_kubeconfig
-from kubeboot.actions.machine.named_cluster import Named
-from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
+from kubeboot.base import errors, read_only, unknown
+from kubeboot.base.paths import ADMIN_CONF, PKI_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.cli import cluster_files, config_flags, unasked_files
 from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, Kind
 from kubeboot.cli.machine_lists import MachineLists
 from kubeboot.cli.runtime import Examined, current_runtime
+from kubeboot.cluster.machine import cluster_access, named_cluster, user_kubeconfig
+from kubeboot.cluster.machine.named_cluster import Named
+from kubeboot.cluster.machine.user_kubeconfig import UserKubeconfig
 from kubeboot.components.cluster import drill_machine, succession
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import CommandFailed, HostView
@@ -29,8 +31,6 @@ from kubeboot.inventory.model import Inventory
 from kubeboot.kube.clients import http
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiError, ApiUnavailable
 from kubeboot.kube.clients.client import Client
-from kubeboot.paths import ADMIN_CONF, PKI_DIR
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import LoginPrompter
@@ -106,7 +106,7 @@ class Selection:
 
     def local_api(self) -> Api:
         """Return a client for a command that examines this machine, which may be a worker."""
-        from kubeboot.actions.status import status
+        from kubeboot.operations.status import status
 
         paths = status.kubeconfig_paths(self.host, self.kubeconfig)
         return self.plugin_api() or cluster_access.lazy_api(self.host, paths)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 
 class Kind(enum.Enum):

@@ -11,7 +11,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
 from kubeboot.cli import node_commands, variables
 from kubeboot.cli.advice import Advice
 from kubeboot.cli.effects import BRIEF, EFFECTS, PREVIEWS, READ_ONCE, THOROUGH, Effect
@@ -202,7 +202,7 @@ class Command(_WithHelp):
         current_runtime(ctx).advice = Advice(flag for param in self.params for flag in param.opts)
         if name == "up" and ctx.params["dry_run"]:
             name = "plan"
-        from kubeboot import read_only, retries, waiting
+        from kubeboot.base import read_only, retries, waiting
         from kubeboot.migrations import formats
 
         with contextlib.ExitStack() as stack:

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, TypedDict
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli import package_offer
 from kubeboot.cli.options import SpecOption
 from kubeboot.cli.runtime import current_runtime
 from kubeboot.config.layers import INSPECT, Purpose
 
 if TYPE_CHECKING:
-    from kubeboot.actions.options import PackageOffer
+    from kubeboot.cluster.options import PackageOffer
     from kubeboot.config.layers import RunSettings, Setting
     from kubeboot.config.loader import LoadedConfig, Read
 
@@ -73,7 +73,7 @@ def load_config(
 def require_own_cluster(loaded: LoadedConfig) -> None:
     """Raise Occupied if `clusterID` is set, and this machine is not in that cluster."""
     if loaded.spec.cluster_id:
-        from kubeboot.actions.machine import named_cluster
+        from kubeboot.cluster.machine import named_cluster
 
         found = named_cluster.read_this_machine()
         named_cluster.require_configured(loaded.spec, found, may_create=loaded.may_create)

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Mapping
 from typing import Literal, TextIO
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
 from kubeboot.cli.sudo_paths import SudoPaths
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:

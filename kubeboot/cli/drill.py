@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import OpenHost
-    from kubeboot.fleet.backup.backup_file import Credentials
-    from kubeboot.fleet.backup.drill import DrillResult
     from kubeboot.fleet.options import FleetOptions
+    from kubeboot.operations.backup.backup_file import Credentials
+    from kubeboot.operations.backup.drill import DrillResult
 
 option = click.option(
     "--drill", is_flag=True, help="test the backup on one spare machine, without contacting its cluster"
@@ -25,7 +25,7 @@ option = click.option(
 
 def run(ctx: click.Context, fleet: FleetOptions, opener: OpenHost, credentials: Credentials) -> int:
     """Run the drill and print its report. The exit code is 1 if it failed."""
-    from kubeboot.fleet.backup import backup_file, drill
+    from kubeboot.operations.backup import backup_file, drill
 
     runtime, dry_run = current_runtime(ctx), ctx.params["dry_run"]
     machine = drill.spare_machine(fleet.inventory)

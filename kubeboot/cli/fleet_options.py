@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli import options as cli_options
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime
@@ -54,7 +54,7 @@ fleet_options = cli_options.combine(
 
 def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: object) -> int:
     """Print which machines did not finish, and return the exit code. `fields` are added to the JSON."""
-    from kubeboot.cli.output import json_lines, results, summaries, text
+    from kubeboot.cli.output import json_lines, long_lists, results, text
 
     explained = _explain(runtime, result)
     hosts = [
@@ -76,9 +76,9 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: obj
             runtime, kind, {**data, "kept": result.kept} if result.kept else data, str
         )
         return 1 if result.failed else 0
-    is_large = runtime.summarizes and len(result.hosts) > summaries.MANY
+    is_large = runtime.summarizes and len(result.hosts) > long_lists.MANY
     left = ((name, printable.lines(*(f"  {each}" for each in kept))) for name, kept in result.kept.items())
-    for names, lines in summaries.by_text(sorted(left), merges=is_large):
+    for names, lines in long_lists.by_text(sorted(left), merges=is_large):
         runtime.say(printable.lines(f"left on {names} for other software:", *filter(None, [lines])))
     if result.failed:
         unfinished = sorted(result.failed, key=lambda host: is_large and host.state == "skipped")

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
+from kubeboot.base.quoting import arg
 from kubeboot.cli import cluster_files, config_flags, package_offer, prompt
 from kubeboot.cli.cluster_files import SavedFiles
 from kubeboot.cli.cluster_resolver import Resolver
@@ -21,7 +22,6 @@ from kubeboot.fleet.options import FleetOptions
 from kubeboot.host.local import LocalView
 from kubeboot.inventory import model
 from kubeboot.inventory.model import Access, Inventory, Machine
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
     from kubeboot.config.loader import LoadedConfig

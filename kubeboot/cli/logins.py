@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from kubeboot import errors, printable, user_files
+from kubeboot.base import errors, printable, user_files
 from kubeboot.cli import prompt
 from kubeboot.cli.runtime import Runtime, current_runtime
 

@@ -19,7 +19,7 @@ def run() -> None:
 
     lazy_dataclasses.enable()
     lazy_imports.enable()
-    from kubeboot import installation, system
+    from kubeboot.base import installation, system
     from kubeboot.cli import app, runtime
 
     installation.hold_if_long()

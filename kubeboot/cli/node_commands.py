@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import system
+from kubeboot.base import system
 
 NODE_COMMANDS = frozenset({
     "init", "join", "reset", "preflight", "upgrade node", "certs upload", "certs renew", "certs status",

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
+from kubeboot.base.paths import ADMIN_CONF
 from kubeboot.cli.runtime import Runtime
-from kubeboot.paths import ADMIN_CONF
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from kubeboot.actions.options import WorkloadOptions
     from kubeboot.artifacts.api import Catalog
     from kubeboot.artifacts.download import ProgressCallbacks
+    from kubeboot.cluster.options import WorkloadOptions
     from kubeboot.config.spec import ClusterSpec
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -271,7 +271,7 @@ workload_options = combine(
 
 def read_workload_options(params: Mapping[str, Any]) -> WorkloadOptions:
     """Return what `workload_options` has parsed. A command waits and checks only if it has the option."""
-    from kubeboot.actions.options import NO_WAIT, WorkloadOptions
+    from kubeboot.cluster.options import NO_WAIT, WorkloadOptions
 
     if "health_check" not in params:
         return NO_WAIT
@@ -420,8 +420,8 @@ def with_network_images(
     """Render the pod network's chart, which names its images. It comes from `origin`, or from upstream."""
     if spec.networking.traits.addon is None:
         return spec
-    from kubeboot.actions.cilium import rendering
     from kubeboot.artifacts import commands
+    from kubeboot.cluster.cilium import rendering
     from kubeboot.config import cilium_notes
     from kubeboot.engine.events import Event, Notice
 

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli import prompt
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.actions.options import PackageOffer
+    from kubeboot.cluster.options import PackageOffer
 
 
 def create(ctx: click.Context, *, dry_run: bool, machines: int = 1) -> PackageOffer | None:

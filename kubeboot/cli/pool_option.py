@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli import options
 
 if TYPE_CHECKING:

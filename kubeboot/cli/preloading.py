@@ -11,10 +11,10 @@ from kubeboot.cli import lazy_imports
 
 _ALWAYS = ("host.ssh.host", "config.loader", "kube.clients.http_backend")
 _BY_COMMAND: Mapping[str, tuple[str, ...]] = {
-    "doctor": ("fleet.doctor",),
-    "plan": ("fleet.up.plan", "cli.output.reporters"),
-    "up": ("fleet.up.apply",),
-    "upgrade plan": ("fleet.upgrade.preview",),
+    "doctor": ("operations.doctor.over_ssh",),
+    "plan": ("operations.up.plan", "cli.output.reporters"),
+    "up": ("operations.up.apply",),
+    "upgrade plan": ("operations.upgrade.preview",),
 }
 """The commands that need most of what these modules import lazily."""
 

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
 from kubeboot.cli.runtime import Runtime
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from kubeboot import user_files
+from kubeboot.base import user_files
 from kubeboot.cli.runtime import Runtime
 from kubeboot.components.cluster import succession
 

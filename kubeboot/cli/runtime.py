@@ -16,13 +16,13 @@ from kubeboot.cli.advice import Advice
 from kubeboot.cli.console import ColorChoice, Console, Terminal
 
 if TYPE_CHECKING:
+    from kubeboot.base.errors import KubebootError
+    from kubeboot.base.log import Log, Redactor
     from kubeboot.config.spec import ClusterSpec
     from kubeboot.engine.events import Decision
-    from kubeboot.errors import KubebootError
     from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.inventory.model import Inventory
     from kubeboot.kube.clients.client import Client
-    from kubeboot.log import Log, Redactor
 
 Output = Literal["text", "json", "markdown", "short"]
 
@@ -76,7 +76,7 @@ class Runtime:
     @property
     def redactor(self) -> Redactor:
         if self._redactor is None:
-            from kubeboot.log import Redactor
+            from kubeboot.base.log import Redactor
 
             self._redactor = Redactor()
         return self._redactor
@@ -111,9 +111,9 @@ class Runtime:
 
     def summarize(self, text: str) -> str:
         """Return a text without its long lists, unless -v."""
-        from kubeboot.cli.output import summaries
+        from kubeboot.cli.output import long_lists
 
-        return summaries.summarize(text) if self.summarizes else text
+        return long_lists.summarize(text) if self.summarizes else text
 
     def say_safely(self, text: str) -> None:
         """Like `say`, for text that quotes a server and may contain a secret."""
@@ -121,7 +121,7 @@ class Runtime:
 
     def open_log(self, *, to_disk: bool = True) -> None:
         """Start the DEBUG log. Dry runs pass `to_disk=False`, so that they leave no file behind."""
-        from kubeboot import log
+        from kubeboot.base import log
 
         if self.log is None:
             directory = log.default_directory(self.environ, os.geteuid()) if to_disk else None

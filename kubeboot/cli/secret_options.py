@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ def _value(
 
 def read_text(path: str, option: str, max_bytes: int = MAX_FILE_BYTES) -> str:
     """Read a file that contains keys, or standard input. Raise UsageProblem if it cannot be read."""
-    from kubeboot import user_files
+    from kubeboot.base import user_files
 
     with reading(path, option):
         return user_files.decode(user_files.read_argument(path, max_bytes))
@@ -91,7 +91,7 @@ def read_text(path: str, option: str, max_bytes: int = MAX_FILE_BYTES) -> str:
 @contextlib.contextmanager
 def reading(path: str, option: str) -> Iterator[None]:
     """Turn a failure to read the file of an option into a UsageProblem."""
-    from kubeboot import user_files
+    from kubeboot.base import user_files
 
     try:
         yield

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors, ownership
-from kubeboot.quoting import arg
+from kubeboot.base import errors, ownership
+from kubeboot.base.quoting import arg
 
 if TYPE_CHECKING:
     from kubeboot.config.harmless_settings import Path, Setting

@@ -13,13 +13,13 @@ from typing import Annotated, Any, Literal
 import pydantic
 from pydantic import Field
 
-from kubeboot import errors, installation, yaml_text
+from kubeboot.base import errors, installation, yaml_text
+from kubeboot.base.quoting import arg
 from kubeboot.config import url_credentials
 from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.option_limits import Rejects
 from kubeboot.config.problems import FieldPath, Problem, did_you_mean
 from kubeboot.config.spec import AddonTemplate, ClusterSpec, Model
-from kubeboot.quoting import arg
 
 DESCRIPTION, OBJECTS = "addon.yaml", "objects.yaml.j2"
 MAX_TEMPLATE_BYTES = 32 << 20

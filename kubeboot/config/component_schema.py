@@ -11,7 +11,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import installation
+from kubeboot.base import installation
 from kubeboot.config import versions
 
 Types = Mapping[str, Mapping[str, str]]

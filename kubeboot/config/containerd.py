@@ -1,6 +1,6 @@
 """containerd's unit, socket, directories and client, for the packages that cannot import `components`."""
 
-from kubeboot.quoting import arg
+from kubeboot.base.quoting import arg
 
 UNIT = "containerd.service"
 CONFIG_DIR = "/etc/containerd"

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from kubeboot.base.paths import KUBERNETES_DIR, PKI_DIR
 from kubeboot.config import component_schema, etcd_flags, security
 from kubeboot.config.spec import ApiServer, Argument, ClusterSpec, Component, Etcd, HostPathMount
-from kubeboot.paths import KUBERNETES_DIR, PKI_DIR
 
 AUDIT_POLICY = f"{KUBERNETES_DIR}/audit/policy.yaml"
 ADMISSION_CONFIG = f"{KUBERNETES_DIR}/admission/config.yaml"

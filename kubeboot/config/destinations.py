@@ -5,7 +5,7 @@ A plain snapshot lacks the keys that a restore needs, and shows the cluster's ob
 
 from __future__ import annotations
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config.spec import ClusterSpec, Snapshots
 
 HARM = "the copies lack the keys that restore a lost cluster, and are not encrypted"

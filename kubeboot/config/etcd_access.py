@@ -13,11 +13,11 @@ from typing import Any
 
 import pydantic
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
+from kubeboot.base.quoting import arg
 from kubeboot.config import syntax
 from kubeboot.config.spec import API_VERSION, ClusterSpec
 from kubeboot.pki import inspect
-from kubeboot.quoting import arg
 
 ACCESS, INVITATION = "EtcdAccess", "EtcdInvitation"
 _SHARED = ("kubernetes_version", "etcd", "certificates", "patches")

@@ -9,7 +9,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import addons, derived, new_cluster, removals, versions
 from kubeboot.config.problems import ConfigProblems, Problem
 from kubeboot.config.rules import all_rules

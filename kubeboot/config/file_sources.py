@@ -7,7 +7,7 @@ import re
 from collections.abc import Container, Iterator, Mapping
 from typing import TypeVar
 
-from kubeboot import user_files
+from kubeboot.base import user_files
 from kubeboot.config.problems import FieldPath, Origin, Problem, nearest_origin
 from kubeboot.config.secret_settings import SECRET_NAME
 from kubeboot.config.spec import ClusterSpec, MachineFile, MachineSettings

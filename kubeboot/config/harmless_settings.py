@@ -81,7 +81,7 @@ _WITHOUT_SECRETS = _paths(
         "hooks.before_host hooks.after_host": "playbook inputs env",
     }
 )
-"""Addons declare their own secrets, which `actions/support/declared_secrets.py` hides."""
+"""Addons declare their own secrets, which `operations/support/declared_secrets.py` hides."""
 PUBLIC = INERT | _WITHOUT_SECRETS
 """These may be shown, except for the credentials in a URL."""
 _KUBELET_LOGIN = _paths({"kubelet pools.*.kubelet hosts.kubelet": "staticPodURL staticPodURLHeader.*"})

@@ -6,7 +6,7 @@ import dataclasses
 import pathlib
 from collections.abc import Iterable, Mapping
 
-from kubeboot import user_files
+from kubeboot.base import user_files
 from kubeboot.config import addons, characters, plain_addons, yaml_document
 from kubeboot.config.plain_addons import REMOVAL_ADVICE
 from kubeboot.config.problems import FieldPath, Origin, Problem, did_you_mean, nearest_origin

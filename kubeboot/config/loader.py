@@ -8,7 +8,7 @@ import pathlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, BinaryIO
 
-from kubeboot import user_files
+from kubeboot.base import user_files
 from kubeboot.config import (
     derived,
     file_kinds,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TypeVar
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import derived, versions
 from kubeboot.config.security import NEW_CLUSTER_PROFILE
 from kubeboot.config.spec import ClusterSpec, Model

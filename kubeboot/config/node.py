@@ -6,10 +6,10 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any, Literal
 
+from kubeboot.base.paths import KUBERNETES_DIR
 from kubeboot.config import containerd, pool_marks
 from kubeboot.config.pool_marks import PoolMarks
 from kubeboot.config.spec import MachineFile
-from kubeboot.paths import KUBERNETES_DIR
 
 RESOLVED_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 """The name servers behind the stub of systemd-resolved."""

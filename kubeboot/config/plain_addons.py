@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import user_files
+from kubeboot.base import user_files
 from kubeboot.config import built_in_kinds, kubernetes_yaml, manifests, yaml_mistakes
 from kubeboot.config.addons import DESCRIPTION, MAX_TEMPLATE_BYTES
 from kubeboot.config.problems import Origin, Problem

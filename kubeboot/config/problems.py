@@ -6,7 +6,7 @@ import dataclasses
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 FieldPath = tuple[str | int, ...]
 """The path of a value, with the file's field names: ("networking", "podSubnet")."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config.rules import kubelet_and_proxy
 from kubeboot.config.schema import json_schema
 from kubeboot.config.spec import API_VERSION, ClusterSpec

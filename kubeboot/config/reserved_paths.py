@@ -9,9 +9,9 @@ import fnmatch
 import posixpath
 from collections.abc import Iterator, Mapping
 
+from kubeboot.base.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.config import containerd
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 
 _NAMES: Mapping[str, str] = {
     "/etc": "crictl.yaml machine-id kubeboot/cluster.yaml kubeboot/lock.yaml",

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot.base.quoting import arg
 from kubeboot.config import new_cluster, syntax
 from kubeboot.config.layers import RunSettings
 from kubeboot.config.spec import API_VERSION, ClusterSpec
-from kubeboot.quoting import arg
 
 KIND = "Cluster"
 _HEAD = {"apiVersion": API_VERSION, "kind": KIND}

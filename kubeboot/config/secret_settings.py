@@ -13,7 +13,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config import addons, derived, url_credentials
 from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.spec import ClusterSpec

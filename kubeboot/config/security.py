@@ -10,7 +10,7 @@ import functools
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import templating, yaml_text
+from kubeboot.base import templating, yaml_text
 from kubeboot.config import oidc, versions
 from kubeboot.config.spec import Admission, ClusterSpec, Component
 

@@ -22,8 +22,8 @@ from pydantic import (
 from pydantic.alias_generators import to_camel
 from pydantic_core import PydanticCustomError
 
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.config.network_traits import TRAITS, Traits
-from kubeboot.paths import PKI_DIR
 
 
 class Model(BaseModel):

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import pydantic
 
-from kubeboot import malformed
+from kubeboot.base import malformed
 from kubeboot.config import syntax
 from kubeboot.config.spec import NOT_STORED, ClusterSpec, MachineSettings, Placement, Pool
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import user_files
+from kubeboot.base import user_files
 from kubeboot.config.layers import Layer
 from kubeboot.config.problems import FieldPath, format_path
 

@@ -15,7 +15,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config import characters, kubernetes_yaml, yaml_mistakes
 from kubeboot.config.problems import FieldPath, Origin, Problem
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 import yaml
 
-from kubeboot import user_files, yaml_text
+from kubeboot.base import user_files, yaml_text
 from kubeboot.config import characters
 from kubeboot.config.problems import Origin, Problem
 

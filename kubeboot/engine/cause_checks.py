@@ -8,11 +8,11 @@ from __future__ import annotations
 import datetime
 import re
 
+from kubeboot.base.paths import KUBELET_CLIENT_CERTIFICATE, KUBELET_DIR, PKI_DIR
 from kubeboot.config import containerd
 from kubeboot.host import commands
 from kubeboot.host.api import HostView
 from kubeboot.host.model import find_mount
-from kubeboot.paths import KUBELET_CLIENT_CERTIFICATE, KUBELET_DIR, PKI_DIR
 from kubeboot.pki import pem, profiles
 
 SWAPS_FILE = "/proc/swaps"

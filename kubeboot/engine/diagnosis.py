@@ -13,7 +13,7 @@ import re
 import time
 from collections.abc import Iterable, Iterator
 
-from kubeboot import clocks, errors, timeouts, unknown
+from kubeboot.base import clocks, errors, timeouts, unknown
 from kubeboot.engine.known_causes import CAUSES, Cause
 from kubeboot.host import last_words, pod_logs
 from kubeboot.host.api import HostView

@@ -6,7 +6,7 @@ import dataclasses
 import time
 from collections.abc import Callable, Mapping
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
 from kubeboot.engine import journal
 from kubeboot.engine.edits import detect
 from kubeboot.engine.events import Emit, Notice, RunFinished, RunStarted, State, StepFinished

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Literal
 
-from kubeboot.errors import Symptom
+from kubeboot.base.errors import Symptom
 
 State = Literal["ok", "changed", "failed", "skipped", "later", "drift", "blocked"]
 

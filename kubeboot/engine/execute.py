@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Protocol, cast
 
-from kubeboot import errors, installation, unknown, waiting
+from kubeboot.base import errors, installation, unknown, waiting
 from kubeboot.engine.edits.guard import EditGuard
 from kubeboot.engine.events import Decision, Emit, Event, Notice, StepWaiting
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook

@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Literal, Protocol, cast
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine.step import Target
 from kubeboot.host import transfer
 from kubeboot.host.api import HOST_WRITES, HostTarget, write_methods

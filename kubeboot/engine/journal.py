@@ -22,7 +22,7 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Literal, NamedTuple, get_args
 
-from kubeboot import errors, malformed
+from kubeboot.base import errors, malformed
 from kubeboot.engine import undo as engine_undo
 from kubeboot.engine.undo import RestoreFile, RestoreMode, Undo
 from kubeboot.host.api import HostTarget, HostView

@@ -7,7 +7,7 @@ import functools
 import graphlib
 from collections.abc import Callable, Iterable, Mapping
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config.phases import KUBEADM_STEPS
 from kubeboot.config.problems import did_you_mean
 from kubeboot.engine.step import CLUSTER, Step, StepRef

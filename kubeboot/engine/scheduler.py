@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
 from kubeboot.engine.events import Emit, Notice, RunFinished, RunStarted, State, StepFinished, StepStarted
 from kubeboot.engine.execute import (
     RunContext,

@@ -16,7 +16,7 @@ from typing import (
     runtime_checkable,
 )
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Key, Values
 from kubeboot.host.api import HostTarget, HostView

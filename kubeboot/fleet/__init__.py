@@ -1,1 +1,1 @@
-"""Connects to machines, locally or over SSH, locks them, and runs plans on them."""
+"""What all commands over SSH share: access to the machines, discovery of their cluster, and runs of plans."""

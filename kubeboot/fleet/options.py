@@ -6,9 +6,9 @@ import dataclasses
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from kubeboot import timeouts
-from kubeboot.actions.options import PackageOffer, WorkloadOptions
-from kubeboot.paths import ADMIN_CONF
+from kubeboot.base import timeouts
+from kubeboot.base.paths import ADMIN_CONF
+from kubeboot.cluster.options import PackageOffer, WorkloadOptions
 
 if TYPE_CHECKING:
     from kubeboot.artifacts.api import Catalog

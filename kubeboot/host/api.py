@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from typing import Protocol
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
     BpfFilter,

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Hashable, Iterable, Mapping
 from typing import TypeVar
 
-from kubeboot import errors, malformed, read_only, unknown
+from kubeboot.base import errors, malformed, read_only, unknown
 from kubeboot.config import cri
 from kubeboot.host import (
     bpf_filters,

@@ -8,7 +8,7 @@ import functools
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Protocol, TypeVar, runtime_checkable
 
-from kubeboot import errors, read_only
+from kubeboot.base import errors, read_only
 from kubeboot.host.api import CommandFailed, HostView, NotFetchedYet
 
 T = TypeVar("T")

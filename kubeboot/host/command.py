@@ -13,7 +13,7 @@ import struct
 from collections.abc import Callable, Iterable
 from typing import Generic, Protocol, TypeVar
 
-from kubeboot import errors, malformed
+from kubeboot.base import errors, malformed
 from kubeboot.host.api import CommandFailed
 
 T = TypeVar("T")

@@ -15,12 +15,12 @@ import sys
 import time
 from collections.abc import Mapping
 
-from kubeboot import installation
+from kubeboot.base import installation
+from kubeboot.base.paths import KUBELET_DIR
 from kubeboot.config import containerd
 from kubeboot.host import files, model, parse
 from kubeboot.host.command import NOT_FOUND_STATUS, Command, Query
 from kubeboot.host.model import Chain, FileSystemSpace, Link, Rule
-from kubeboot.paths import KUBELET_DIR
 from kubeboot.pki.addresses import is_ip
 
 UNIT_PROPERTIES = ",".join(

@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
+from kubeboot.base.quoting import arg
 from kubeboot.host.model import Facts
-from kubeboot.quoting import arg
 
 Family = Literal["debian", "rhel", "suse"]
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Literal, cast, get_args
 
-from kubeboot.answer_limits import Lines
+from kubeboot.base.answer_limits import Lines
 from kubeboot.host import containerd, packages
 from kubeboot.host.command import Command
 from kubeboot.host.commands import sh

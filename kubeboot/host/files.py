@@ -14,7 +14,7 @@ import stat
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from kubeboot import user_files
+from kubeboot.base import user_files
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import DISK_FULL
 from kubeboot.host.model import DIRECTORY_MODE, Stat

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, cast
 
-from kubeboot import connections, read_only, system, timeouts
+from kubeboot.base import connections, read_only, system, timeouts
 from kubeboot.host import (
     callers,
     commands,

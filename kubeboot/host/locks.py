@@ -11,7 +11,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from kubeboot import errors, waiting
+from kubeboot.base import errors, waiting
 from kubeboot.host import commands, files
 from kubeboot.host.shell import lock_files
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.host.command import Query
 from kubeboot.host.commands import sh
 

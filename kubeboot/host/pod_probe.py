@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 
-from kubeboot import installation
+from kubeboot.base import installation
 from kubeboot.host.command import NOT_FOUND_STATUS, Query
 from kubeboot.host.pod_packets import PodProbe, PodReplies
 

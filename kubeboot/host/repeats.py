@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import TypeVar
 
-from kubeboot import errors, retries
+from kubeboot.base import errors, retries
 from kubeboot.host.api import ConnectionLost
 
 T = TypeVar("T")

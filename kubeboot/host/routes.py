@@ -6,7 +6,7 @@ import dataclasses
 import ipaddress
 from collections.abc import Iterator
 
-from kubeboot import malformed
+from kubeboot.base import malformed
 from kubeboot.host.api import HostView
 
 _NO_DEVICE = "*"

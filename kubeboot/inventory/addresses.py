@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config.spec import SshOptions
 from kubeboot.inventory import model
 

@@ -14,7 +14,8 @@ from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, programs, user_files
+from kubeboot.base import errors, programs, user_files
+from kubeboot.base.quoting import arg
 from kubeboot.config import syntax
 from kubeboot.config.node import NODE_ROLES, Role
 from kubeboot.config.spec import NodeOptions, Placement, Taint
@@ -41,7 +42,6 @@ from kubeboot.inventory.model import (
     raise_for_problems,
     require_usable,
 )
-from kubeboot.quoting import arg
 
 GROUPS: Mapping[str, Role] = {
     "kube_control_plane": "control_plane",

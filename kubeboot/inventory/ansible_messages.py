@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from kubeboot import user_files
+from kubeboot.base import user_files
 from kubeboot.config import file_kinds
 
 _SKIPPED = re.compile(

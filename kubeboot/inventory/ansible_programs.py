@@ -7,9 +7,9 @@ import shutil
 import sys
 from pathlib import Path
 
-from kubeboot import errors, programs
+from kubeboot.base import errors, programs
+from kubeboot.base.quoting import arg
 from kubeboot.inventory import ansible_limits
-from kubeboot.quoting import arg
 
 INVENTORY = "ansible-inventory"
 ENVIRONMENT = {

@@ -17,9 +17,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import installation, programs
+from kubeboot.base import installation, programs
+from kubeboot.base.quoting import arg
 from kubeboot.inventory import ansible_limits, ansible_programs
-from kubeboot.quoting import arg
 
 _TEMPLATE = re.compile(r"\{\{|\{%|\{#")
 _MARKS = frozenset({"__ansible_vault", "__ansible_unsafe"})

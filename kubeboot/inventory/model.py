@@ -8,13 +8,13 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.config.node import ROLES, Role
 from kubeboot.config.problems import Problem
 from kubeboot.config.spec import ClusterSpec, HostEntry, NodeOptions, Placement
 from kubeboot.config.syntax import parse_ip
 from kubeboot.inventory.kubespray import Translated
-from kubeboot.quoting import arg
 
 GROUPS: Mapping[Role, str] = {
     "control_plane": "control_plane",

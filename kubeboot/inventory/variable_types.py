@@ -31,7 +31,7 @@ def structure(value: object) -> object:
     """
     if not isinstance(value, str):
         return value
-    from kubeboot import yaml_text  # imported late, so that it does not delay the start of Ansible
+    from kubeboot.base import yaml_text  # imported late, so that it does not delay the start of Ansible
 
     parsed = yaml_text.load_untrusted(value)
     if "None" in value:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.optional_addons.objects import is_workload, load
 from kubeboot.config import cilium, cilium_notes, derived, url_credentials
 from kubeboot.config.addons import Addon
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.records.addon_records import Record
-from kubeboot.quoting import arg
 
 _OPTIONS_IN_ANNOTATIONS = ' " ~ (options | tojson)) | quoted'
 

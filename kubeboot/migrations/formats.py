@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 import kubeboot
-from kubeboot import errors
+from kubeboot.base import errors
 
 UNNUMBERED = 1
 """The format of all versions up to 1.4."""

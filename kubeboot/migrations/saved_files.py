@@ -9,10 +9,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import user_files, yaml_text
+from kubeboot.base import user_files, yaml_text
 from kubeboot.config import yaml_document
-from kubeboot.fleet.up import saved_identity
 from kubeboot.migrations import documents
+from kubeboot.operations.up import saved_identity
 
 _NO_ID = "unknown"
 _HEADER = "# Apply changes with `kubeboot up --config "

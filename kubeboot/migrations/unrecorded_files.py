@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.engine.edits import places
 from kubeboot.engine.edits.detect import Edit
 from kubeboot.host.api import HostView
-from kubeboot.paths import MANIFEST_DIR
 
 _VERSION_LINE = re.compile(
     rb'\s*(#|$|image: |sandbox = |kubeboot\.io/|Environment="?KUBEBOOT_INPUTS='

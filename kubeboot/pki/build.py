@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.pki import addresses, pem
 from kubeboot.pki.profiles import Profile, Usage
 

@@ -7,9 +7,9 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
+from kubeboot.base.yaml_text import to_base64
 from kubeboot.pki import pem
-from kubeboot.yaml_text import to_base64
 
 _NOTHING = "nothing"
 _UNSUPPORTED = ("auth-provider", "username")

@@ -12,7 +12,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.pki import rsa_numbers
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey

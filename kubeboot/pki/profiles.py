@@ -6,7 +6,7 @@ import dataclasses
 import enum
 from collections.abc import Callable
 
-from kubeboot.paths import KUBERNETES_DIR, PKI_DIR
+from kubeboot.base.paths import KUBERNETES_DIR, PKI_DIR
 from kubeboot.pki import addresses
 
 SERVER_NAME = "kubernetes"

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 NONCE_SIZE = 12
 _KEY = re.compile(r"[0-9a-f]{64}")

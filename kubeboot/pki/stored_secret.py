@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import padding
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 
 _BLOCK, _GCM_NONCE = 16, 12
 _ENCODINGS = (b"k8s\0", b'{"', b"\xd9\xd9\xf7")

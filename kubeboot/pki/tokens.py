@@ -13,7 +13,7 @@ import string
 from collections.abc import Iterable
 from typing import Any
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.pki import pem
 
 ALPHABET = string.digits + string.ascii_lowercase

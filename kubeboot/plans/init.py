@@ -6,8 +6,8 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 from types import MappingProxyType
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Source
+from kubeboot.base import yaml_text
 from kubeboot.components.backup import key_copy
 from kubeboot.components.cluster import addons, cluster_description, cluster_info, grant_limits
 from kubeboot.components.control_plane import control_plane_pods

@@ -5,7 +5,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterator, Sequence
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, registration
 from kubeboot.components.network import providers
 from kubeboot.components.network.interface import PodNetwork
@@ -28,7 +29,6 @@ from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.kube.records import load_balancers
 from kubeboot.preflight import replacements
 from kubeboot.preflight.checks import with_level
-from kubeboot.quoting import arg
 from kubeboot.steps import pool_files, undo
 
 LOCAL_VOLUMES = "remove/local-volumes"

@@ -6,12 +6,12 @@ import dataclasses
 import ipaddress
 import re
 
-from kubeboot import errors, timeouts
+from kubeboot.base import errors, timeouts
+from kubeboot.base.quoting import arg
 from kubeboot.config import cri, derived, endpoint, memory, node_cidrs, pools, versions
 from kubeboot.config.node import NODE_ROLES, OWN_RESOLV_CONF, RESOLVED_RESOLV_CONF, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Nic, is_reachable_by_pods
-from kubeboot.quoting import arg
 
 CONTROL_PLANE_TAINT = ("node-role.kubernetes.io/control-plane", "", "NoSchedule")
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.kubelet.config import may_register
 from kubeboot.config import (
     complete,

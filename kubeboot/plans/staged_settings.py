@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.objects.cluster import ClusterFacts

@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Source
+from kubeboot.base import yaml_text
 from kubeboot.components.cluster import addons
 from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import config

@@ -7,6 +7,7 @@ import ipaddress
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
+from kubeboot.base.quoting import arg
 from kubeboot.config import addons, endpoint
 from kubeboot.config.addon_addresses import (
     GATEWAY,
@@ -23,7 +24,6 @@ from kubeboot.kube.objects.cluster import NodeInfo, read_nodes
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.preflight.address_ranges import SERVICE_LINKS
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 ADDONS = (METALLB, GATEWAY)
 _POOL = "MetalLBPool"

@@ -7,6 +7,7 @@ import ipaddress
 import itertools
 from collections.abc import Iterable
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.network import coredns, flannel_backends, providers
 from kubeboot.components.node import kernel
 from kubeboot.config import node_cidrs, syntax
@@ -16,7 +17,6 @@ from kubeboot.host.routes import read_routes
 from kubeboot.kube.objects import member_names
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 

@@ -10,7 +10,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import cast
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
+from kubeboot.base.quoting import arg
 from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
@@ -45,7 +46,6 @@ from kubeboot.preflight import (
     sysctls,
 )
 from kubeboot.preflight.model import Check, Finding, Level, MachineInUse, Missing, PreflightContext
-from kubeboot.quoting import arg
 from kubeboot.steps.packages import USE_FLAG
 
 CHECKS: tuple[Check, ...] = (

@@ -10,13 +10,13 @@ import datetime
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import unknown
+from kubeboot.base import unknown
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.host import model
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
 from kubeboot.kube.clients.http import Endpoint, Session
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, build, pem, profiles
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext, on_member, read_each
 from kubeboot.steps import connections

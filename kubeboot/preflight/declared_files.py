@@ -6,7 +6,7 @@ import fnmatch
 import posixpath
 from collections.abc import Iterable, Iterator
 
-from kubeboot import malformed
+from kubeboot.base import malformed
 from kubeboot.components.effective import containerd as effective
 from kubeboot.components.node import declared_files
 from kubeboot.config import containerd

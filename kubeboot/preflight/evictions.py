@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.node import unmanaged_pods as unmanaged
 from kubeboot.components.workloads import replicas
 from kubeboot.components.workloads.replicas import Replica
@@ -13,7 +14,6 @@ from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.objects.selectors import selects_labels
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext
-from kubeboot.quoting import arg
 
 
 def budgets(context: UpgradeContext) -> Iterator[Finding]:

@@ -9,18 +9,18 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
+from kubeboot.base.paths import PKI_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.config import versions
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult, StoredData
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import inspect
 from kubeboot.preflight.model import Check, Finding, Level, MissingPath, PreflightContext, on_member
 from kubeboot.preflight.mounts import path_to_name
-from kubeboot.quoting import arg
 from kubeboot.steps import restarts
 
 MIN_VERSION = (3, 5, 24)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kubeboot import unknown
 from kubeboot.artifacts import releases, sources
+from kubeboot.base import unknown
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import cri, node_cidrs
 from kubeboot.host.model import RuntimeStatus

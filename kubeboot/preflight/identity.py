@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.effective.kubelet import read_planned
 from kubeboot.config import addons
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 LOOPBACK_NAMES = frozenset({"localhost", "localhost4", "localhost6"})
 """Every machine has these names, possibly with a domain."""

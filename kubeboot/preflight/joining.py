@@ -6,6 +6,7 @@ import ipaddress
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
+from kubeboot.base.quoting import arg
 from kubeboot.config import versions
 from kubeboot.config.node import NodeSettings
 from kubeboot.host.api import HostView
@@ -14,7 +15,6 @@ from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 from kubeboot.steps import connections
 
 WARN_SKEW, MAX_SKEW = 2.5, 30.0

@@ -6,12 +6,12 @@ import ipaddress
 import socket
 from collections.abc import Iterable
 
+from kubeboot.base.quoting import arg
 from kubeboot.config import endpoint
 from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Check, Finding, Level, PreflightContext, on_member
-from kubeboot.quoting import arg
 from kubeboot.steps import connections
 
 _ARP_TIMEOUT = 1.0

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from kubeboot.base.quoting import arg
 from kubeboot.host import distributions
 from kubeboot.preflight import clock
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 MIN_MEMORY = {
     "control_plane": 1700 << 20,

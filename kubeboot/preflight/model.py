@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Literal, TypeVar
 
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base.errors import Symptom
 from kubeboot.components.network import flannel_backends, providers
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.errors import Symptom
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, Stat

@@ -6,11 +6,11 @@ import posixpath
 import re
 from collections.abc import Iterable, Sequence
 
+from kubeboot.base.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.config import containerd
 from kubeboot.host.model import Mount, find_mount
-from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 FSTAB = "/etc/fstab"
 _PLAIN_PATH = re.compile(r"[\w/.-]+")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable, Mapping, Sequence
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.kubelet import kubelet_service, search_domains
 from kubeboot.components.kubelet.config import parse_flags
 from kubeboot.components.network import providers
@@ -14,7 +15,6 @@ from kubeboot.host.model import Listener, is_reachable_by_pods, machine_addresse
 from kubeboot.pki.addresses import is_ip
 from kubeboot.preflight import sysctls
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 PORTS = {
     "control_plane": {

@@ -6,10 +6,10 @@ import fnmatch
 import re
 from collections.abc import Iterable, Mapping
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.network import providers
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 NM_UNIT = "NetworkManager.service"
 NM_CONFIG_DIRS = (

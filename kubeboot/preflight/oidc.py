@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterable
 from urllib.parse import urlsplit
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.node.machine_paths import CA_STORES
 from kubeboot.config import oidc, security
 from kubeboot.config.problems import quote_value

@@ -7,15 +7,8 @@ import re
 from collections.abc import Iterable
 from urllib.parse import urlsplit
 
-from kubeboot import yaml_text
-from kubeboot.components.cluster import foreign_cluster
-from kubeboot.components.network import docker_forwarding, other_pod_network, providers
-from kubeboot.components.network.cni_config import SUBNET_FILE
-from kubeboot.components.node.cleanup import NFT_TABLES
-from kubeboot.components.rotation import rotation_steps
-from kubeboot.config import containerd, cri
-from kubeboot.host.model import Chain
-from kubeboot.paths import (
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import (
     ADMIN_CONF,
     KUBELET_CLIENT_CERTIFICATE,
     KUBELET_CONF,
@@ -25,10 +18,17 @@ from kubeboot.paths import (
     PKI_DIR,
     SUPER_ADMIN_CONF,
 )
+from kubeboot.base.quoting import arg
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.network import docker_forwarding, other_pod_network, providers
+from kubeboot.components.network.cni_config import SUBNET_FILE
+from kubeboot.components.node.cleanup import NFT_TABLES
+from kubeboot.components.rotation import rotation_steps
+from kubeboot.config import containerd, cri
+from kubeboot.host.model import Chain
 from kubeboot.pki import authority_chain, inspect, pem
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, Level, MachineInUse, PreflightContext, on_member
-from kubeboot.quoting import arg
 from kubeboot.steps import files as file_steps
 
 OTHER_DISTRIBUTIONS = {

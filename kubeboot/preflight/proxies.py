@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 from kubeboot.artifacts.proxy_variables import is_exempt, proxy_variable
+from kubeboot.base.quoting import arg
 from kubeboot.components.effective.services import read_service
 from kubeboot.components.kubelet.kubelet_service import ENVIRONMENT_FILES, effective_environment_file
 from kubeboot.config import containerd, cri, endpoint
@@ -14,7 +15,6 @@ from kubeboot.host import batch_reads
 from kubeboot.pki import addresses
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 OUR_DROP_INS = (
     "10-kubeboot-inputs.conf",

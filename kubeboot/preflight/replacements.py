@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Literal, NamedTuple
 
-from kubeboot import unknown
+from kubeboot.base import unknown
 from kubeboot.components.node import placement
 from kubeboot.components.workloads import replicas, returns
 from kubeboot.components.workloads.places import Places

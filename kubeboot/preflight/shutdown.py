@@ -7,12 +7,12 @@ import posixpath
 import re
 from collections.abc import Iterable
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.effective import kubelet
 from kubeboot.components.kubelet import graceful_shutdown, kubelet_service
 from kubeboot.config import syntax
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 LOGIND_DIRS = tuple(
     f"{root}/systemd/logind.conf.d" for root in ("/etc", "/run", "/usr/local/lib", "/usr/lib")

@@ -7,15 +7,15 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from kubeboot.base.paths import KUBELET_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.components.effective.kubelet import read_next_value
 from kubeboot.components.runtime.containerd import runs_image
 from kubeboot.config import containerd, derived, syntax
 from kubeboot.host.commands import EVICTION_THRESHOLDS, is_low_on_bytes, is_low_on_inodes
 from kubeboot.host.model import FileSystemSpace, Mount, find_mount
-from kubeboot.paths import KUBELET_DIR
 from kubeboot.preflight.model import Check, Finding, MissingPath, PreflightContext, on_member, read_each
 from kubeboot.preflight.mounts import path_to_name
-from kubeboot.quoting import arg
 
 MIB = 1 << 20
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.effective.kubelet import read_next_value, read_settings
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Find, Finding, PreflightContext, on_member
-from kubeboot.quoting import arg
 
 ZRAM = tuple(
     f"{folder}/systemd/zram-generator.conf" for folder in ("/etc", "/run", "/usr/local/lib", "/usr/lib")

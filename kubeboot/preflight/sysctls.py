@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.node import kernel
 from kubeboot.host.model import find_mount
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
-from kubeboot.quoting import arg
 
 SYSCTL_DIRS = (
     "/etc/sysctl.d",

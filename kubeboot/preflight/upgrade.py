@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.errors import Symptom
+from kubeboot.base.quoting import arg
 from kubeboot.components.etcd import etcd_version
 from kubeboot.config import component_schema, versions
 from kubeboot.config.versions import numbers
-from kubeboot.errors import Symptom
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight import admission, evictions, outages
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext
-from kubeboot.quoting import arg
 
 OLDEST_ETCD: Mapping[tuple[int, ...], tuple[int, ...]] = {(3, 6): (3, 5, 32), (3, 7): (3, 6, 11)}
 """The version that all members need before an upgrade to each minor version. With an older 3.5, members that

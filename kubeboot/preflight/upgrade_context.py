@@ -7,7 +7,7 @@ import functools
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.components.node import placement
 from kubeboot.components.node.placement import NodeState
 from kubeboot.components.workloads import replicas

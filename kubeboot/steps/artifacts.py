@@ -12,6 +12,7 @@ from typing import Any
 from kubeboot.artifacts import cache
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine import journal, last_working
@@ -34,7 +35,6 @@ from kubeboot.engine.values import Key, Values
 from kubeboot.host import model
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.migrations.artifacts import LOWERED_BINARIES
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import files, kubelet_restart, restarts, units
 from kubeboot.steps.units import UnitReader
 

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable
 from typing import TypeVar
 
-from kubeboot import errors, retries, unknown
+from kubeboot.base import errors, retries, unknown
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiTimeout
 from kubeboot.kube.clients.http import Response, Session

@@ -8,6 +8,8 @@ import hashlib
 import posixpath
 from collections.abc import Iterable, Mapping, Sequence
 
+from kubeboot.base.paths import KUBELET_DIR, KUBERNETES_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.config import containerd
 from kubeboot.engine import journal
 from kubeboot.engine import undo as engine_undo
@@ -28,8 +30,6 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import DIRECTORY_MODE, Stat
 from kubeboot.migrations import former_wording
-from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR
-from kubeboot.quoting import arg
 from kubeboot.steps import hidden_values
 from kubeboot.steps.units import FileReader
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterable, Mapping
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.engine.step import Step, StepRef
 from kubeboot.steps import files, units
 

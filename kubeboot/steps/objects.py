@@ -9,7 +9,7 @@ from http import HTTPStatus
 from types import MappingProxyType
 from typing import Any, TypeVar
 
-from kubeboot import unknown, yaml_text
+from kubeboot.base import unknown, yaml_text
 from kubeboot.config import secret_settings, url_credentials
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values

@@ -7,7 +7,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host import distributions, sshd
@@ -15,7 +16,6 @@ from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import Facts
 from kubeboot.host.packages import PROBLEM
-from kubeboot.quoting import arg
 
 STEP = "packages/install"
 REASON = "KB_PACKAGES"

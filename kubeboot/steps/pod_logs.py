@@ -7,7 +7,7 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.host import last_words, pod_logs
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line

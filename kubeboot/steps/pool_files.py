@@ -13,7 +13,8 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import ClassVar, NamedTuple
 
-from kubeboot import malformed
+from kubeboot.base import malformed
+from kubeboot.base.quoting import arg
 from kubeboot.engine import journal
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.engine.step import Check, Drift, Impact, NotCompared, Ok, Step, Target, Undecided, View
@@ -22,7 +23,6 @@ from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostTarget, HostView
 from kubeboot.host.model import Stat
-from kubeboot.quoting import arg
 from kubeboot.steps import files, units
 
 RECORD = f"{STATE_DIR}/pool-files.json"

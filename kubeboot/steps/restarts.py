@@ -7,7 +7,8 @@ import functools
 import math
 import re
 
-from kubeboot import clocks, errors, yaml_text
+from kubeboot.base import clocks, errors, yaml_text
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.engine.step import Crashing, View
 from kubeboot.engine.values import Values
@@ -15,7 +16,6 @@ from kubeboot.host import batch_reads, last_words
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import object_status
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import pod_logs
 
 API_SERVER = f"{MANIFEST_DIR}/kube-apiserver.yaml"

@@ -5,7 +5,8 @@ from __future__ import annotations
 import hashlib
 import re
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.engine import undo as engine_undo
 from kubeboot.engine.journal import PATH, SAVED_FILES_DIR
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
@@ -27,7 +28,6 @@ from kubeboot.engine.undo import (
 )
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
-from kubeboot.quoting import arg
 from kubeboot.steps import files, units
 
 _SYSTEMD_DIR = "/etc/systemd/"

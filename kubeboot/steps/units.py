@@ -7,13 +7,13 @@ import dataclasses
 from collections.abc import Iterator, Sequence
 from typing import ClassVar, Protocol
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import RestoreUnit, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import api
 from kubeboot.host.model import Unit
-from kubeboot.quoting import arg
 
 UNIT_DIRECTORY = "/etc/systemd/system"
 INPUTS_VARIABLE = "KUBEBOOT_INPUTS"

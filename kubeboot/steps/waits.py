@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable
 from typing import ClassVar
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine.step import Check, Condition, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, NoApiServer, Object

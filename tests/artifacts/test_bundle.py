@@ -14,8 +14,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kubeboot import errors
 from kubeboot.artifacts import api, bundle, bundle_writer, oci
+from kubeboot.base import errors
 from tests.artifacts.bundle_contents import BROUGHT, CONTENTS, KUBELET, MANIFEST, OWN, PAUSE, SHARED
 
 

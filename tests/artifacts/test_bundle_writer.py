@@ -8,7 +8,6 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, yaml_text
 from kubeboot.artifacts import bundle_writer, directory, push
 from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.artifacts.bundle import Bundle
@@ -17,6 +16,7 @@ from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.registry import Credentials, Login, Registries
 from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.base import errors, yaml_text
 from tests.fakes import downloads, internet, registry, tls
 from tests.fakes.internet import User, a_release, members, using
 

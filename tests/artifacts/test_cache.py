@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts import cache
 from kubeboot.artifacts.cache import Cache, PartialDownload
 from kubeboot.artifacts.download import Downloader, DownloadRequest, ProgressCallbacks
 from kubeboot.artifacts.http import HttpClient, Response
+from kubeboot.base import errors
 from tests.fakes import downloads as fake
 from tests.fakes.download_scene import DATA, PATH, PATIENT, SUM, Scene, refusal
 

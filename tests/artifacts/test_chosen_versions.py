@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
 from kubeboot.artifacts import chosen_versions, sources
+from kubeboot.base import yaml_text
+from kubeboot.base.errors import ConfigInvalid
 from kubeboot.config.rules import all_rules
 from kubeboot.config.rules.artifacts import VERSION_PREFIXES
 from kubeboot.config.spec import Artifacts, ClusterSpec
-from kubeboot.errors import ConfigInvalid
 from tests.artifacts.test_commands import Desk, data
 from tests.fakes import tls
 from tests.fakes.datacentre.clusters import NEW, SINGLE, Cluster, created

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from kubeboot import system
-from kubeboot.actions.charts.helm import Chart
 from kubeboot.artifacts import oci
 from kubeboot.artifacts.releases import ImageRef
+from kubeboot.base import system
+from kubeboot.cluster.charts.helm import Chart
 from tests.artifacts.test_commands import Desk
 from tests.cli.support import run
 from tests.fakes import downloads, registry, tls

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from tests.cli.support import Ran, run
 from tests.fakes import downloads, registry, tls
 from tests.fakes.internet import REGISTRIES, Internet, a_release

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts.download import DownloadRequest
 from kubeboot.artifacts.http import DownloadError, HttpClient
+from kubeboot.base import errors
 from kubeboot.pki.build import KeyPair
 from tests.e2e.sites.identity import Identity
 from tests.fakes import downloads as fake

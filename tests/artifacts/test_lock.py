@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import errors
 from kubeboot.artifacts import lock as artifact_lock
 from kubeboot.artifacts import oci, upstream
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.oci import Manifest
+from kubeboot.base import errors
 
 pytestmark = pytest.mark.slow
 

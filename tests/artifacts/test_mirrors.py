@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts import http
 from kubeboot.artifacts.mirrors import Mirrors, Reference
 from kubeboot.artifacts.proxy_variables import is_exempt
+from kubeboot.base import errors
 from tests.every import every
 
 # Mirrors

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.cilium import image_digests
 from kubeboot.artifacts import oci
 from kubeboot.artifacts.lock import Entry
 from kubeboot.artifacts.releases import ImageRef, Release
 from kubeboot.artifacts.upstream import Upstream
+from kubeboot.base import errors
+from kubeboot.cluster.cilium import image_digests
 from tests.fakes import downloads, internet, registry
 from tests.fakes.internet import User
 

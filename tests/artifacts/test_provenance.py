@@ -13,13 +13,13 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from kubeboot import yaml_text
-from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import releases
 from kubeboot.artifacts.http import HttpClient
 from kubeboot.artifacts.lock import Entry, LockData, UserLock
 from kubeboot.artifacts.mirrors import DOCKER_HUB, DOCKER_HUB_API
 from kubeboot.artifacts.provenance import Publishers
+from kubeboot.base import yaml_text
+from kubeboot.cluster.machine import artifact_source
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Event, Notice
 from kubeboot.fleet.runs.delivery import ArtifactSources

@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import errors
 from kubeboot.artifacts import bundle_writer, commands, directory, http, recorded, releases, sources, upstream
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.releases import ImageRef, Release
+from kubeboot.base import errors
 from kubeboot.config import existing_cluster, loader
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.fleet.runs.delivery import ArtifactSources

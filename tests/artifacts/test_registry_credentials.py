@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts import registry
 from kubeboot.artifacts.registry import Login
+from kubeboot.base import errors
 
 
 def login(tmp_path: Path, data: object, mode: int = 0o600) -> str:

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts import oci
 from kubeboot.artifacts.http import Response
 from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.registry import Credentials, Login, Registries
+from kubeboot.base import errors
 from tests.fakes import registry
 from tests.fakes.internet import User
 

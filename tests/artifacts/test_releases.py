@@ -7,8 +7,8 @@ from importlib import resources
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts import lock, releases
+from kubeboot.base import errors
 from kubeboot.components.runtime import containerd
 from kubeboot.config import versions
 from kubeboot.migrations.artifacts import LATER_IMAGES

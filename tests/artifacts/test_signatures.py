@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import bundle_writer, signatures, sources
 from kubeboot.artifacts.bundle import HEAD_SIZE, Bundle
+from kubeboot.base import errors
+from kubeboot.cluster.machine import artifact_source
 from kubeboot.config import layers
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.engine.events import Event, Notice

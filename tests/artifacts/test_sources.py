@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import bundle_writer, cache, push, releases, sources
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.lock import Entry, LockData, UserLock
+from kubeboot.base import errors
+from kubeboot.cluster.machine import artifact_source
 from kubeboot.components.runtime import containerd
 from kubeboot.config.node import Role
 from kubeboot.config.spec import Artifacts, ClusterSpec

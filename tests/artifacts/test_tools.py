@@ -13,10 +13,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from kubeboot import errors, system
 from kubeboot.artifacts import bundle_writer, tools
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.lock import Entry, LockData, UserLock
+from kubeboot.base import errors, system
 from kubeboot.config.spec import Artifacts
 from tests.artifacts.bundle_contents import CONTENTS
 from tests.fakes import downloads

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts import lock as artifact_lock
 from kubeboot.artifacts import oci, upstream
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.mirrors import Mirrors, Reference
 from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.base import errors
 from tests.fakes import internet, registry
 from tests.fakes.internet import User, a_release, members, using
 

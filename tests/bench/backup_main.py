@@ -12,7 +12,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from kubeboot.actions.etcd import space
+from kubeboot.operations.etcd import space
 from tests.bench import machines
 from tests.e2e.support.adoption import write_config
 from tests.e2e.support.etcd import fill_command

@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from kubeboot import templating, yaml_text
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import templating, yaml_text
 from tests.bench import machines, observe
 from tests.bench.machines import HERE, Machine, ProcessorTime
 

@@ -23,9 +23,9 @@ if IS_VIRTUAL:  # the virtual machine has the pyz, which unpacks itself when it 
 else:
     runpy.run_path(KUBEBOOT)  # the lab's launcher puts kubeboot on the module search path
 
-from kubeboot import timeouts  # noqa: E402
-from kubeboot.actions.machine import artifact_source  # noqa: E402
-from kubeboot.actions.machine.run_plan import run_plan  # noqa: E402
+from kubeboot.base import timeouts  # noqa: E402
+from kubeboot.cluster.machine import artifact_source  # noqa: E402
+from kubeboot.cluster.machine.run_plan import run_plan  # noqa: E402
 from kubeboot.components.credentials import bootstrap_token  # noqa: E402
 from kubeboot.config import loader, new_cluster  # noqa: E402
 from kubeboot.host.local import LocalHost, LocalView  # noqa: E402

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from lablib import build
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog
 from kubeboot.artifacts.bundle import Bundle
+from kubeboot.base import yaml_text
 from tests.bench import failover_cluster, fleet_lab, machines, observe, versus
 from tests.bench.machines import Failed, Machine
 from tests.bench.versus import Contest, Sample

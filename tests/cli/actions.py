@@ -11,21 +11,21 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest import mock
 
-from kubeboot.actions.doctor import examination
-from kubeboot.actions.etcd import member, repair, restore, set_aside, snapshot
-from kubeboot.actions.etcd import status as etcd_status
-from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.options import InitResult, JoinResult, ResetResult, TokenCreateResult
-from kubeboot.actions.removal import reset
-from kubeboot.actions.setup import init, join
-from kubeboot.actions.setup.check_machine import run_preflight
-from kubeboot.actions.status import status
-from kubeboot.actions.status.status import Status
-from kubeboot.actions.support import archive
+from kubeboot.cluster.machine import cluster_access
+from kubeboot.cluster.options import InitResult, JoinResult, ResetResult, TokenCreateResult
 from kubeboot.engine.values import Secret
-from kubeboot.fleet import exec as fleet_exec
-from kubeboot.fleet.up import apply, down, plan
 from kubeboot.kube.bootstrap import bootstrap_tokens
+from kubeboot.operations.doctor import examination
+from kubeboot.operations.etcd import member, repair, restore, set_aside, snapshot
+from kubeboot.operations.etcd import status as etcd_status
+from kubeboot.operations.remote import exec as fleet_exec
+from kubeboot.operations.remove import down, reset
+from kubeboot.operations.setup import init, join
+from kubeboot.operations.setup.check_machine import run_preflight
+from kubeboot.operations.status import status
+from kubeboot.operations.status.status import Status
+from kubeboot.operations.support import archive
+from kubeboot.operations.up import apply, plan
 
 TOKEN = "abcdef.0123456789abcdef"
 PIN = f"sha256:{'1f' * 32}"

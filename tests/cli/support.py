@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from unittest import mock
 
-from kubeboot import log, printable
+from kubeboot.base import log, printable
 from kubeboot.cli import app, sudo_paths
 from kubeboot.cli.runtime import Runtime
 from kubeboot.config import loader

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli.advice import FIELDS, Advice
 from kubeboot.cli.commands.init import init
 from kubeboot.cli.output import command_output, reporters, results

@@ -9,14 +9,14 @@ from unittest import mock
 import click
 import pytest
 
-from kubeboot import errors, printable
-from kubeboot.actions.options import InitResult
+from kubeboot.base import errors, printable
+from kubeboot.base.log import Redactor
 from kubeboot.cli import app
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.runtime import Runtime
+from kubeboot.cluster.options import InitResult
 from kubeboot.engine import events
 from kubeboot.engine.events import Notice
-from kubeboot.log import Redactor
 from tests.cli.actions import replaced
 from tests.cli.support import golden, run
 

@@ -19,7 +19,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from kubeboot.actions.machine import cluster_access
+from kubeboot.cluster.machine import cluster_access
 from kubeboot.components.backup import archive, key_copy, saved_files
 from kubeboot.components.backup.archive import Archive, SavedFile
 from kubeboot.components.credentials import shared_certs
@@ -27,7 +27,7 @@ from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.engine.step import CLUSTER, Ok
 from kubeboot.engine.values import Values
 from kubeboot.fleet.access import login
-from kubeboot.fleet.backup import contents
+from kubeboot.operations.backup import contents
 from kubeboot.pki import age
 from tests.cli.support import Ran, run
 from tests.fakes import backups

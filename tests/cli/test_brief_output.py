@@ -10,10 +10,10 @@ from unittest import mock
 
 import pytest
 
-from kubeboot.actions.options import InitResult
 from kubeboot.artifacts import download
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.output import brief, plain
+from kubeboot.cluster.options import InitResult
 from kubeboot.engine.events import (
     DownloadProgress,
     Emit,

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.pki import inspect, kubeconfig, tokens
 from tests.cli.support import run
 from tests.fakes import tls

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.hints.mentions import FLAGS
 

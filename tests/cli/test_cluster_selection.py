@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot.base.paths import ADMIN_CONF
 from kubeboot.engine import journal
 from kubeboot.host.model import Listener
 from kubeboot.inventory import ansible
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.paths import ADMIN_CONF
 from tests.fakes.datacentre.centre import DataCentre
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.actions.options import TokenCreateResult
-from kubeboot.actions.status.status import CertificateStatus, NodeStatus, PodStatus, Status
 from kubeboot.cli.commands import kubeconfig
+from kubeboot.cluster.options import TokenCreateResult
 from kubeboot.engine.values import Secret
 from kubeboot.kube.bootstrap.bootstrap_tokens import StoredToken
+from kubeboot.operations.status.status import CertificateStatus, NodeStatus, PodStatus, Status
 from kubeboot.pki import tokens
 from kubeboot.preflight.model import Finding
 from tests.cli.actions import LINE, SOON, TOKEN, Actions

@@ -6,7 +6,7 @@ import pathlib
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config import loader, schema
 from kubeboot.config.layers import PRINT, Purpose
 from kubeboot.config.loader import Sources

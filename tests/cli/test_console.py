@@ -10,7 +10,7 @@ from typing import Any, TextIO
 
 import pytest
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli import console
 from kubeboot.cli.console import Terminal
 

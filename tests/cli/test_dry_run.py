@@ -12,13 +12,13 @@ from typing import Any
 import click
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.addons import open_page
-from kubeboot.actions.etcd import snapshot
+from kubeboot.base import errors
 from kubeboot.cli import app
 from kubeboot.cli.commands import ssh
 from kubeboot.cli.effects import EFFECTS, Effect
 from kubeboot.components.etcd import snapshots
+from kubeboot.operations.addons import open_page
+from kubeboot.operations.etcd import snapshot
 from kubeboot.pki import tokens
 from tests.artifacts.test_commands import Desk
 from tests.cli import support

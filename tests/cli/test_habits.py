@@ -13,7 +13,7 @@ from typing import Any
 import click
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli import app
 from kubeboot.cli.effects import EFFECTS, Effect
 from kubeboot.cli.habits import table
@@ -188,7 +188,7 @@ def test_output_that_scripts_read() -> None:
 
 
 def test_image_names_need_no_architecture_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kubeboot.system.PLATFORM", "darwin")
+    monkeypatch.setattr("kubeboot.base.system.PLATFORM", "darwin")
     assert run("config", "images", "list") == run("config", "images", "list", "--arch", "arm64")
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.objects import configmaps
 from tests.fakes import tls
@@ -52,12 +52,12 @@ with concurrent.futures.ThreadPoolExecutor(len(orders)) as pool:
 """
 AFTER_UPDATE = """
 import shutil
-from kubeboot import installation
+from kubeboot.base import installation
 installation.hold()
 shutil.rmtree("templates")
 for path in pathlib.Path("kubeboot").rglob("*.*"):
     path.write_text("raise SystemExit('this is the next version')")
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.artifacts import releases
 from kubeboot.config import addons, component_schema
 from kubeboot.host import commands
@@ -116,7 +116,7 @@ def test_status_with_a_kubeconfig_imports_few_modules(tmp_path: Path) -> None:
 def test_join_imports_few_modules_without_lazy_imports() -> None:
     """A new machine has Python 3.11."""
     modules = python(
-        "import sys, kubeboot.cli.commands.join, kubeboot.actions.setup.join; print(*sys.modules)"
+        "import sys, kubeboot.cli.commands.join, kubeboot.operations.setup.join; print(*sys.modules)"
     )
     require_few(modules.stdout.split(), 640, "paramiko rich pyrage kubeboot.fleet kubeboot.plans.etcd_plans")
 

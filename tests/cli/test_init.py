@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot.actions.options import InitOptions, InitResult
+from kubeboot.cluster.options import InitOptions, InitResult
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.values import Secret
 from tests.cli.actions import LINE, TOKEN, Actions, cluster_file

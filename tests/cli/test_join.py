@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.options import JoinResult
+from kubeboot.base import errors
+from kubeboot.cluster.options import JoinResult
 from kubeboot.engine.values import Secret
 from tests.cli.actions import JOIN, PIN, TOKEN, Actions, replaced
 from tests.cli.support import golden, run

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli.console import Terminal
-from kubeboot.cli.output import plain, results, summaries
+from kubeboot.cli.output import long_lists, plain, results
 from kubeboot.engine.events import (
     Event,
     HostFinished,
@@ -112,12 +112,12 @@ def test_a_list_is_cut_above_twenty_items_and_its_sentence_stays(size: int, item
     items = names_of(size, item)
     shown = ", ".join(items) if size <= 20 else f"{', '.join(items[:5])} and {size - 5} more (-v lists all)"
     for sentence in ("these are down: {}; add replicas", "pods on {} will restart.", "{}: it is late"):
-        assert summaries.summarize(sentence.format(", ".join(items))) == sentence.format(shown)
+        assert long_lists.summarize(sentence.format(", ".join(items))) == sentence.format(shown)
 
 
 def test_the_arguments_of_a_command_stay_complete() -> None:
     hint = f"run `kubeboot up --limit {','.join(names_of(64))}`"
-    assert summaries.summarize(hint) == hint
+    assert long_lists.summarize(hint) == hint
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)
@@ -126,7 +126,7 @@ def test_findings_that_are_alike_are_merged(size: int, scheme: str) -> None:
     names = names_of(size, scheme)
     alike = [Finding(f"Disk-{n}", f"{n} has {len(n)} MiB", f"log in to {n}", host=n) for n in names]
     whole = results.format_findings([*alike, Finding("Disk-a", "a is read-only", "repair it", host="a")], 9)
-    text = summaries.summarize(whole)
+    text = long_lists.summarize(whole)
     assert (
         isinstance(text, printable.Lines) and "[ERROR Disk-a] a: a is read-only\n    fix: repair it" in text
     )

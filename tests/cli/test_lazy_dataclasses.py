@@ -12,7 +12,7 @@ from tests.runner import TOP
 ENABLE = "from kubeboot.cli import lazy_dataclasses; lazy_dataclasses.enable()"
 USE_ALL = """
 import dataclasses, inspect, re, sys
-import kubeboot.actions.setup.init
+import kubeboot.operations.setup.init
 
 def show(call):
     try:

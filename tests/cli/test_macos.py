@@ -14,8 +14,8 @@ from unittest import mock
 import click
 import pytest
 
-from kubeboot import system
 from kubeboot.artifacts import http
+from kubeboot.base import system
 from kubeboot.cli.node_commands import NODE_COMMANDS
 from kubeboot.host.ssh import tunnels
 from tests.artifacts.test_commands import Desk

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli.output import markdown
 
 PIECES = ("`", "```", "````", "\n", "\r", "~~~", "@team", "<img>", "[a](b)", "\x1b[2J", " ", "x")

@@ -16,14 +16,14 @@ import pytest
 from rich.console import Console as RichConsole
 
 import kubeboot
-from kubeboot import errors, printable
-from kubeboot.actions.status.status import NodeStatus, Status
+from kubeboot.base import errors, printable
 from kubeboot.cli import app, prompt
 from kubeboot.cli.commands import status
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.output import command_output, live, reporters, results
 from kubeboot.cli.runtime import Runtime, Settings
 from kubeboot.engine import events
+from kubeboot.operations.status.status import NodeStatus, Status
 from kubeboot.preflight.model import Finding
 
 FORGED = "FORGED"

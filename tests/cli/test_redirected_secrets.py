@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli.console import Console, Stream
 from tests.fakes.datacentre import clusters
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot.actions.options import ResetResult
+from kubeboot.cluster.options import ResetResult
 from kubeboot.components.other_software import scope
 from kubeboot.fleet.access.connect import Connector
 from kubeboot.fleet.access.connected import ConnectedMachine

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.cluster import succession
 from kubeboot.migrations import saved_files as earlier_files
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result

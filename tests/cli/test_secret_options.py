@@ -6,8 +6,8 @@ import pathlib
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.options import TokenCreateResult
+from kubeboot.base import errors
+from kubeboot.cluster.options import TokenCreateResult
 from kubeboot.engine.values import Secret
 from tests.cli.actions import PIN, SOON, Actions
 from tests.cli.support import run

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 import kubeboot
-from kubeboot import errors
-from kubeboot.actions.options import TokenCreateResult
+from kubeboot.base import errors
 from kubeboot.cli import sudo_paths
 from kubeboot.cli.sudo_paths import SudoPaths
+from kubeboot.cluster.options import TokenCreateResult
 from kubeboot.engine.values import Secret
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.options import FleetOptions

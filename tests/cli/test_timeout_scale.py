@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import click
 import pytest
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.cli.app import cli
 
 

@@ -14,8 +14,8 @@ from typing import Any
 import click
 import pytest
 
-from kubeboot import errors, yaml_text
 from kubeboot.artifacts import tools
+from kubeboot.base import errors, yaml_text
 from kubeboot.cli import unasked_files
 from kubeboot.cli.commands import up
 from kubeboot.cli.options import SpecOption

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli import app
 from kubeboot.host.local import LocalView
 from tests.cli.actions import replaced

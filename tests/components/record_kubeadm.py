@@ -17,7 +17,7 @@ import sys
 import tempfile
 from typing import Any
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 
 GOLDEN = pathlib.Path(__file__).parents[1] / "golden"
 EXAMPLES = GOLDEN / "cli-kubeadm-examples"

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import stacked_etcd

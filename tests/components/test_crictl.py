@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.runtime import crictl
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan

@@ -7,7 +7,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
 from kubeboot.components.kubelet import config, kubelet_service
 from kubeboot.components.node import kernel
 from kubeboot.components.other_software import scope as reset_scope

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.node import node_registration
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import clocks, errors
+from kubeboot.base import clocks, errors
 from kubeboot.components.node import leave as leave_component
 from kubeboot.engine.step import CLUSTER, Drift, Ok, Target
 from kubeboot.engine.values import Values

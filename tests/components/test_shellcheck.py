@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.credentials import certificate_approver, certificate_timer
 from kubeboot.components.etcd import defragmentation, snapshots
 from kubeboot.components.network import firewall, metadata_block, policy_gate, restricted_ports

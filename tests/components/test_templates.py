@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import installation, yaml_text
+from kubeboot.base import installation, yaml_text
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.node import kernel

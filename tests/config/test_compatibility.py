@@ -11,7 +11,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from kubeboot.actions.setup import existing_settings
+from kubeboot.cluster.setup import existing_settings
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.network import restricted_ports
 from kubeboot.config import new_cluster, security

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.components.kubelet import config, kubelet_service

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
 from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import standalone
 from kubeboot.components.load_balancer import haproxy, keepalived

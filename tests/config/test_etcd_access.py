@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import external_etcd
@@ -26,7 +27,6 @@ from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.objects import configmaps
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.kube.objects.machine_identity import MachineIdentity
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import sealed
 from kubeboot.plans import init, join
 from kubeboot.plans import leave as leave_plan

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec, Networking
 

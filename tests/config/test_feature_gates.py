@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config.rules import all_rules, feature_gates
 from kubeboot.config.spec import ClusterSpec
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config import derived, layers, loader, versions
 from kubeboot.config.problems import ConfigProblems
 from tests.cli.support import run

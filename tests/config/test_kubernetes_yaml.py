@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config.kubernetes_yaml import dump, load_all
 from tests.every import every
 from tests.fakes.yaml_scalars import plain_scalars

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config import layers, loader, schema
 from kubeboot.config.layers import Layer, Setting
 from kubeboot.config.loader import Sources

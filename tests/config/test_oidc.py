@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config import derived, security, versions
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import API_VERSION, ClusterSpec

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import endpoint, existing_cluster, new_cluster
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import ClusterSpec, Networking, NetworkPolicies

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
 from kubeboot.config import included_files
 from kubeboot.config.patches import json_patch, strategic, user_patches
 from kubeboot.config.spec import ClusterSpec, Patch

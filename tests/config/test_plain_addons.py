@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons, loader
 from kubeboot.config.loader import LoadedConfig, Sources

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 
-from kubeboot.actions.cloud_init import user_data
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.operations.cloud_init import user_data
 from tests.every import every
 
 GOOD = (1, 500, "2", "1%", "100%")

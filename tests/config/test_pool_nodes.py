@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.kubelet import config, kubelet_service
 from kubeboot.components.optional_addons import controllers
 from kubeboot.config import pool_marks, pools

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.control_plane import static_pod_edits
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import existing_cluster, memory, new_cluster

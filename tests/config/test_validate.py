@@ -9,7 +9,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config import component_schema, versions, yaml_document
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.rules import all_rules

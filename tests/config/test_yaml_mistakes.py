@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.charts import chart_values
-from kubeboot.actions.machine import cluster_access
 from kubeboot.artifacts.lock import UserLock
+from kubeboot.base import errors
+from kubeboot.cluster.charts import chart_values
+from kubeboot.cluster.machine import cluster_access
 from kubeboot.config import kubernetes_yaml, yaml_document
 from kubeboot.inventory import ansible, ansible_messages
 from tests.variants import long

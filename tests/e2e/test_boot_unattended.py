@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.cluster import identity
 from kubeboot.components.network import metadata_block
 from kubeboot.components.node.first_boot import DIRECTORY, UNIT, UNIT_FILE

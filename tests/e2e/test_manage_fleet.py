@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import log
+from kubeboot.base import log
 from tests.bench import failover_cluster, failover_probe
 from tests.bench.failover_events import power_off
 from tests.bench.prober import MODES

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine.values import Values
 from kubeboot.host import packages
 from kubeboot.host.api import CommandFailed

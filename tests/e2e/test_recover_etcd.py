@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot.base.paths import SUPER_ADMIN_CONF
 from kubeboot.components.etcd import data, local_member
 from kubeboot.kube.bootstrap import rbac, removed_nodes
-from kubeboot.paths import SUPER_ADMIN_CONF
 from tests.e2e.support import etcd
 from tests.e2e.support.etcd import status
 from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, members

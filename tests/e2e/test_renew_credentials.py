@@ -16,12 +16,12 @@ import time
 
 import pytest
 
+from kubeboot.base.paths import ADMIN_CONF, SUPER_ADMIN_CONF
 from kubeboot.components.credentials import certificate_approver
 from kubeboot.components.credentials.certificate_timer import SERVICE, TIMER
 from kubeboot.components.kubelet.certificate import CURRENT_LINK, SERVER_LINK
 from kubeboot.components.kubelet.config import ADDRESS
 from kubeboot.kube.bootstrap import rbac
-from kubeboot.paths import ADMIN_CONF, SUPER_ADMIN_CONF
 from kubeboot.pki import build, pem, profiles
 from tests.e2e.support import credentials
 from tests.e2e.support.balancers import kubeadm_join

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.components.kubelet.serving import PORT
 from kubeboot.components.network import network_policies, packet_rules, policy_gate, policy_labels
 from kubeboot.pki import build, pem, profiles

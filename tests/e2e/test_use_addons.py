@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from tests.e2e.support import addons, charts, component_programs, firewalls, image_collection, ip_families
 from tests.e2e.support.addon_uses import (
     USES,

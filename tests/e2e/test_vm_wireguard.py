@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import pytest
 from lablib import machine_state, machine_vm
 
-from kubeboot import timeouts
-from kubeboot.actions.machine.run_plan import run_plan
+from kubeboot.base import timeouts
+from kubeboot.cluster.machine.run_plan import run_plan
 from kubeboot.components.network import wireguard
 from kubeboot.components.network.flannel_backends import WIREGUARD
 from kubeboot.config.node import NodeSettings

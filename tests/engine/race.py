@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from kubeboot import errors
-from kubeboot.actions.machine.run_plan import describe_lock_holder
+from kubeboot.base import errors
+from kubeboot.cluster.machine.run_plan import describe_lock_holder
 from kubeboot.host.local import LocalHost
 
 

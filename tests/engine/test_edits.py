@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import timeouts, yaml_text
+from kubeboot.base import timeouts, yaml_text
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.credentials import admin_group
 from kubeboot.components.load_balancer import haproxy

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.machine.run_plan import describe_lock_holder
+from kubeboot.base import errors
+from kubeboot.cluster.machine.run_plan import describe_lock_holder
 from kubeboot.engine import failpoints
 from kubeboot.engine.failpoints import Failpoint, FailpointCallback, Failpoints, Recorder
 from kubeboot.engine.step import Target

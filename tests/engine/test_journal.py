@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine import journal as engine_journal
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.undo import EmptyTree, RemovePath, RestoreFile, RestoreMode, RestoreUnit

@@ -14,7 +14,8 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.config import cri
 from kubeboot.engine import diagnosis
 from kubeboot.engine.diagnosis import FailedWait
@@ -24,7 +25,6 @@ from kubeboot.engine.step import Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Container, DamagedImage, Image, Listener, Mount, Process
 from kubeboot.kube.clients.api import NoApi, Object
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki.profiles import Profile
 from tests.config import support as config_support
 from tests.every import every

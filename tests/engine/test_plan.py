@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine.dry_run import preview
 from kubeboot.engine.events import Event
 from kubeboot.engine.plan import predecessors, remaining_seconds

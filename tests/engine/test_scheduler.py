@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from kubeboot import errors, waiting
-from kubeboot.actions.machine.run_plan import run_and_report
+from kubeboot.base import errors, waiting
+from kubeboot.cluster.machine.run_plan import run_and_report
 from kubeboot.engine import dry_run, execute, journal
 from kubeboot.engine.events import Event, StepFinished, StepStarted, StepWaiting
 from kubeboot.engine.journal import Journal

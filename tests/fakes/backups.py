@@ -15,7 +15,7 @@ import nacl.secret
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.backup import saved_files
 from kubeboot.components.backup.archive import Archive
 from kubeboot.components.cluster import cluster_description

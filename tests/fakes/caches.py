@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import templating, yaml_text
+from kubeboot.base import templating, yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.migrations import former_wording
 from kubeboot.pki import inspect, pem

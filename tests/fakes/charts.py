@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot.actions.charts.helm import Chart
-from kubeboot.actions.charts.import_chart import Imported, ImportOptions, import_chart
+from kubeboot.cluster.charts.helm import Chart
+from kubeboot.cluster.charts.import_chart import Imported, ImportOptions, import_chart
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons, included_files, kubernetes_yaml
 from kubeboot.config.spec import AddonTemplates, ClusterSpec

@@ -9,8 +9,8 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from kubeboot import timeouts
-from kubeboot.actions.machine import cluster_access
+from kubeboot.base import timeouts
+from kubeboot.cluster.machine import cluster_access
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.etcd import local_member
 from kubeboot.components.load_balancer import haproxy

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors, retries
 from kubeboot.artifacts.cache import Cache
 from kubeboot.artifacts.download import Downloader, DownloadRequest, ProgressCallbacks
 from kubeboot.artifacts.http import HttpClient, Timeouts
+from kubeboot.base import errors, retries
 from tests.fakes import downloads as fake
 
 DATA = (bytes(n * 7 % 251 for n in range(251)) * 1200)[:300_000]

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.engine import journal
 from kubeboot.engine.dry_run import preview
 from kubeboot.engine.events import Event, StepFinished

@@ -10,7 +10,7 @@ import contextlib
 import dataclasses
 from collections.abc import Iterator, Mapping
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.kube.etcd.etcd_api import EtcdRefused, EtcdUnavailable, Member, MemberStatus
 
 LATER = "etcdserver: can only promote a learner member which is in sync with leader"

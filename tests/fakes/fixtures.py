@@ -9,9 +9,9 @@ from unittest import mock
 
 import pytest
 
-from kubeboot.actions.machine import affiliation, endpoint_check
 from kubeboot.artifacts.cache import Cache
 from kubeboot.artifacts.http import HttpClient
+from kubeboot.cluster.machine import affiliation, endpoint_check
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Login

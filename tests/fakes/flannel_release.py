@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 
 
 def build(manifest: str) -> list[dict[str, Any]]:

@@ -14,12 +14,12 @@ from typing import Any, NoReturn
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.machine import endpoint_check
-from kubeboot.actions.machine.affiliation import KnownCluster
-from kubeboot.actions.machine.run_plan import ClusterAccess
-from kubeboot.actions.state import holding, key_groups
-from kubeboot.actions.state.holding import Holding, Listed, Past
+from kubeboot.base import errors
+from kubeboot.cluster.machine import endpoint_check
+from kubeboot.cluster.machine.affiliation import KnownCluster
+from kubeboot.cluster.machine.run_plan import ClusterAccess
+from kubeboot.cluster.state import holding, key_groups
+from kubeboot.cluster.state.holding import Holding, Listed, Past
 from kubeboot.components.etcd.stored_members import StoredMembers
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.config.node import NodeSettings, Role
@@ -34,8 +34,6 @@ from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import etcd, execute, health, last_task, pod_traffic, workers
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
-from kubeboot.fleet.up import apply as up_apply
-from kubeboot.fleet.up import plan
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.model import Facts, Stat
@@ -43,6 +41,8 @@ from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.operations.up import apply as up_apply
+from kubeboot.operations.up import plan
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes.api import FakeApi
 from tests.fakes.etcd import FakeEtcd, member

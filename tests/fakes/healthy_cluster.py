@@ -6,12 +6,12 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from kubeboot.actions.doctor import api_path, cluster_checks, control_plane, network
-from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.status.status import CertificateStatus, NodeStatus, PodStatus, Status
 from kubeboot.components.network.flannel import POLICY_KEYS
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Link
+from kubeboot.operations.doctor import api_path, cluster_checks, control_plane, network
+from kubeboot.operations.doctor.context import DoctorContext
+from kubeboot.operations.status.status import CertificateStatus, NodeStatus, PodStatus, Status
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
 

@@ -17,7 +17,7 @@ import tarfile
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.network import network_policies, packet_rules, policy_labels, restricted_ports
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager

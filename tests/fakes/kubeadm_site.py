@@ -15,17 +15,17 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Image
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.components.kubelet import certificate, kubelet_service
 from kubeboot.components.upgrade import upgrade_steps
-from kubeboot.fleet.adopt import apply, preview, rollback, stages
 from kubeboot.fleet.options import FleetResult
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.host.model import Process
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.objects import configmaps
-from kubeboot.paths import MANIFEST_DIR
+from kubeboot.operations.adopt import apply, preview, rollback, stages
 from kubeboot.steps import restarts
 from kubeboot.steps.objects import comparable
 from tests.fakes import flannel_release

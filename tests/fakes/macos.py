@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import system
+from kubeboot.base import system
 from kubeboot.cli import main
 
 _LINUX_ONLY = {

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import timeouts
-from kubeboot.actions.addons import plans
+from kubeboot.base import timeouts
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import CLUSTER, Target
+from kubeboot.operations.addons import plans
 from tests.fakes.api import FakeApi
 from tests.fakes.commands import quiet
 from tests.fakes.host import FakeHost

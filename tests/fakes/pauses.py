@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 from unittest import mock
 
-from kubeboot import waiting
+from kubeboot.base import waiting
 
 
 @dataclasses.dataclass

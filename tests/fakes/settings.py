@@ -10,7 +10,7 @@ from typing import Any
 
 from pydantic import BaseModel
 
-from kubeboot import templating, yaml_text
+from kubeboot.base import templating, yaml_text
 from kubeboot.config.spec import ClusterSpec
 from tests.fakes.typed_worlds import together
 

@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
 
-from kubeboot import timeouts, yaml_text
-from kubeboot.actions.etcd import local as etcd_local
-from kubeboot.actions.etcd import member as etcd_member
-from kubeboot.actions.machine import cluster_access, endpoint_check
-from kubeboot.actions.options import EtcdMachineOptions, InitOptions, JoinOptions
-from kubeboot.actions.setup import init, join, preflight
+from kubeboot.base import timeouts, yaml_text
+from kubeboot.base.paths import POOL_RECORD
+from kubeboot.cluster.etcd import local as etcd_local
+from kubeboot.cluster.machine import cluster_access, endpoint_check
+from kubeboot.cluster.options import EtcdMachineOptions, InitOptions, JoinOptions
+from kubeboot.cluster.setup import preflight
 from kubeboot.components.kubelet import config, kubeconfig, kubelet_service, serving
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import firewall
@@ -23,11 +23,12 @@ from kubeboot.engine.events import Event, StepFinished
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.delivery import ArtifactSources
-from kubeboot.fleet.up import apply as up_apply
-from kubeboot.fleet.up import plan
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.bootstrap import discovery
-from kubeboot.paths import POOL_RECORD
+from kubeboot.operations.etcd import member as etcd_member
+from kubeboot.operations.setup import init, join
+from kubeboot.operations.up import apply as up_apply
+from kubeboot.operations.up import plan
 from kubeboot.pki import build
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import Check

@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 
-from kubeboot import errors
 from kubeboot.artifacts.api import Binary, Catalog, Image
+from kubeboot.base import errors
 from kubeboot.components.runtime import containerd
 
 IN_PATH = ("containerd", "containerd-shim-runc-v2", "ctr", "runc", "crictl", "kubelet", "kubectl")

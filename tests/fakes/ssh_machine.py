@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.local import LocalHost
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost

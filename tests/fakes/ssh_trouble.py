@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts.api import Binary
+from kubeboot.base import errors
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, Outcome, run

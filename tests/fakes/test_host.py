@@ -6,7 +6,7 @@ import hashlib
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.api import CommandFailed, HostTarget
 from kubeboot.host.model import Mount
 from kubeboot.host.transfer import interrupted_write, temporary_name

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.pki import build, pem, profiles
 
 

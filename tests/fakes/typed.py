@@ -8,12 +8,11 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
-from kubeboot import timeouts
-from kubeboot.actions.etcd import dedicated
-from kubeboot.actions.etcd import local as etcd_local
-from kubeboot.actions.etcd import member as etcd_member
-from kubeboot.actions.machine import artifact_source, cluster_access, endpoint_check
-from kubeboot.actions.options import (
+from kubeboot.base import timeouts
+from kubeboot.cluster.etcd import dedicated
+from kubeboot.cluster.etcd import local as etcd_local
+from kubeboot.cluster.machine import artifact_source, cluster_access, endpoint_check, own_cluster
+from kubeboot.cluster.options import (
     EtcdMachineOptions,
     EtcdMachineResult,
     InitOptions,
@@ -21,8 +20,7 @@ from kubeboot.actions.options import (
     JoinOptions,
     JoinResult,
 )
-from kubeboot.actions.removal import own_cluster
-from kubeboot.actions.setup import init, join, local_revival, open_firewalls, preflight
+from kubeboot.cluster.setup import open_firewalls, preflight
 from kubeboot.config import layers, loader
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.layers import Purpose
@@ -32,6 +30,8 @@ from kubeboot.engine.values import Secret
 from kubeboot.host.local import LocalHost
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.objects import cluster
+from kubeboot.operations.etcd import member as etcd_member
+from kubeboot.operations.setup import init, join, local_revival
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes import tls
 from tests.fakes.etcd import FakeEtcd, member

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 from unittest import mock
 
-from kubeboot.actions.machine import run_plan
+from kubeboot.cluster.machine import run_plan
 from kubeboot.engine import failpoints
 from kubeboot.engine.failpoints import FailpointCallback, PlaceCallback
 from tests.fakes.deaths import Killed, Killer, Place, Recorder

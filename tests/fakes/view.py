@@ -12,7 +12,7 @@ import types
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import cri
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager

@@ -19,7 +19,8 @@ from typing import Any
 
 from cryptography import x509
 
-from kubeboot import clocks, templating, yaml_text
+from kubeboot.base import clocks, templating, yaml_text
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.load_balancer import haproxy
@@ -30,7 +31,6 @@ from kubeboot.host.model import Container, Facts, Link, Mount, Nic, Process, Uni
 from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.etcd.etcd_api import Member
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import build, profiles, tokens
 from kubeboot.steps.restarts import INPUTS_ANNOTATION
 from tests.fakes.api import FakeApi

@@ -10,13 +10,13 @@ from __future__ import annotations
 import dataclasses
 from typing import cast
 
+from kubeboot.base.paths import MANIFEST_DIR, PKI_DIR
 from kubeboot.components.etcd import prefill
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.engine.step import CLUSTER, Target
 from kubeboot.kube.clients.api import Api, NoApi
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects.machine_identity import MachineIdentity
-from kubeboot.paths import MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import build
 from tests.fakes.entries import File
 from tests.fakes.etcd import FakeEtcd, log_of, member

@@ -8,7 +8,7 @@ import threading
 
 import pytest
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.components.credentials import shared_certs
 from kubeboot.fleet.access.connect import Connector
 from kubeboot.fleet.access.connected import ConnectedMachine

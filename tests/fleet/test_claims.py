@@ -10,15 +10,15 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.kubelet import certificate, config, kubelet_service
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.access import ssh_and_cp
 from kubeboot.fleet.discovery import reachable
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.host.model import Nic
 from kubeboot.inventory import model
 from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.operations.remote import ssh_and_cp
 from tests.fakes.api import merge
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result, roles

@@ -16,8 +16,8 @@ import pytest
 
 from kubeboot.components.load_balancer.haproxy import ApiServerAnswers
 from kubeboot.engine.step import View
-from kubeboot.fleet.maintenance.os_update_steps import AddressReleased
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.operations.os.os_update_steps import AddressReleased
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
 from tests.fakes.datacentre.clusters import OLD, SMALL, Cluster

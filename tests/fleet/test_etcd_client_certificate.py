@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.components.etcd import external_etcd
 from kubeboot.engine.step import Ok, View
 from kubeboot.engine.values import Values

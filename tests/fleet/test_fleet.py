@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, yaml_text
-from kubeboot.actions.machine import endpoint_check
+from kubeboot.base import errors, yaml_text
+from kubeboot.cluster.machine import endpoint_check
 from kubeboot.config.spec import (
     ApiServer,
     ClusterSpec,
@@ -23,16 +23,17 @@ from kubeboot.config.spec import (
     Taint,
 )
 from kubeboot.engine.events import Event, HostFinished
-from kubeboot.fleet import exec
-from kubeboot.fleet.access import connect, kubeconfig, login
+from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.discovery import record
-from kubeboot.fleet.exec import LineWriter
 from kubeboot.fleet.options import MergeOptions
 from kubeboot.fleet.runs.results import MachineResults, failure
 from kubeboot.host.ssh import exec as ssh_exec
 from kubeboot.host.ssh.login import Login
 from kubeboot.inventory.model import Access, Machine
 from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.operations.kubeconfig import kubeconfig
+from kubeboot.operations.remote import exec
+from kubeboot.operations.remote.exec import LineWriter
 from kubeboot.pki.kubeconfig import Kubeconfig, encode
 from kubeboot.plans import up
 

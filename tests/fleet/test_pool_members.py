@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot.paths import POOL_RECORD
+from kubeboot.base.paths import POOL_RECORD
 from tests.fakes.datacentre import earlier
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
 from tests.fakes.datacentre.clusters import DEDICATED, OLD, Cluster, Report, created

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from kubeboot.base.paths import POOL_RECORD
 from kubeboot.config.versions import DEFAULT, RELEASES
-from kubeboot.paths import POOL_RECORD
 from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.datacentre.clusters import SMALL, Cluster, Report, created
 from tests.fakes.entries import File

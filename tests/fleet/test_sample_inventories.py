@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.actions.setup import preflight
+from kubeboot.cluster.setup import preflight
 from kubeboot.components.cluster import identity
 from kubeboot.config import loader
 from kubeboot.config.loader import Sources
@@ -26,13 +26,13 @@ from kubeboot.fleet.runs import hooks
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
-from kubeboot.fleet.up import plan as fleet_plan
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory import ansible, model
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.operations.up import plan as fleet_plan
 from kubeboot.pki import sealed
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes import tls

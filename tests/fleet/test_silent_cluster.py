@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.fleet.access.connect import Connector
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 from tests.variants import long

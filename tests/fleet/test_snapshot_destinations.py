@@ -8,7 +8,7 @@ from typing import Any
 import pyrage
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.backup import key_copy
 from kubeboot.components.etcd import snapshots
 from kubeboot.config import existing_cluster

@@ -9,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine import journal
 from kubeboot.fleet.access import locks
 from kubeboot.fleet.access.connected import ConnectedMachine

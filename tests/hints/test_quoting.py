@@ -1,4 +1,4 @@
-"""Every value in a printed command or a request's path goes through kubeboot/quoting.py."""
+"""Every value in a printed command or a request's path goes through kubeboot/base/quoting.py."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ EXCEPTIONS = {
         "cli/commands/join.py name",
         "cli/secret_options.py path",
         "config/rules/control_plane.py argument.value",
-        "fleet/adopt/comparison/kubelets.py value",
+        "operations/adopt/comparison/kubelets.py value",
         "preflight/kubelet_overrides.py ','.join(given)",
         "preflight/kubelet_overrides.py name",
     ),
     "it is a command that kubeboot has written": (
-        "actions/doctor/dropped_packets.py rule",
+        "operations/doctor/dropped_packets.py rule",
         "cli/habits/translate.py to",
         "cli/node_commands.py name",
         "components/etcd/data.py self.way_out",
@@ -36,15 +36,15 @@ EXCEPTIONS = {
         "components/load_balancer/keepalived.py _virtual_address(spec)",
         "components/load_balancer/keepalived.py node.interface",
         "fleet/access/login.py jump_keys",
-        "fleet/adopt/comparison/kubelet_unit.py escaped",
-        "fleet/adopt/comparison/kubelet_unit.py extra",
+        "operations/adopt/comparison/kubelet_unit.py escaped",
+        "operations/adopt/comparison/kubelet_unit.py extra",
         "host/iptables.py chain",
         "host/iptables.py rule",
     ),
 }
 """The values that only seem to be unquoted, by the reason."""
 SCRIPTS = (
-    "actions/cloud_init/user_data.py",
+    "operations/cloud_init/user_data.py",
     "components/etcd/defragmentation.py",
     "components/etcd/snapshots.py",
     "components/network/metadata_block.py",
@@ -65,7 +65,7 @@ def sources() -> dict[str, str]:
 
 @pytest.mark.slow
 def test_every_value_in_a_printed_command_is_quoted() -> None:
-    """Write `{arg(value)}`; see kubeboot/quoting.py."""
+    """Write `{arg(value)}`; see kubeboot/base/quoting.py."""
     found = {
         f"{name} {ast.unparse(value)}": value.lineno
         for name, code in sources().items()
@@ -83,7 +83,7 @@ def test_only_scripts_are_quoted_with_shlex() -> None:
 
 def test_every_value_in_an_api_path_is_a_segment() -> None:
     value = re.compile(r"""f["']/apis?/[^"]*?\{(?![\w.]*[A-Z]\})""")
-    templates = {"actions/charts/import_chart.py"}  # writes an addon's description, and sends nothing
+    templates = {"cluster/charts/import_chart.py"}  # writes an addon's description, and sends nothing
     assert {name for name, code in sources().items() if value.search(code)} == templates
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.api import CommandFailed, HostTarget
 from kubeboot.host.local import LocalHost
 from kubeboot.host.ssh.host import SshHost

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.actions.machine.artifact_source import OnThisMachine
 from kubeboot.artifacts import bundle_writer, oci
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.cluster.machine.artifact_source import OnThisMachine
 from kubeboot.host import image_server, local
 from kubeboot.host.command import Result
 from kubeboot.host.local import LocalHost

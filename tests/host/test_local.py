@@ -19,7 +19,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kubeboot import errors, timeouts
+from kubeboot.base import errors, timeouts
 from kubeboot.host import api, files, proc, scripts
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import Result

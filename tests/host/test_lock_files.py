@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.credentials import certificate_timer
 from kubeboot.host import commands, locks, scripts
 from kubeboot.host.shell import lock_files

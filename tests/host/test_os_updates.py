@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.host import os_updates, packages, sshd
 from kubeboot.host.command import Result
 from tests.components.load_balancer.test_haproxy_backends_script import A, Machine

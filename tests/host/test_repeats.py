@@ -10,7 +10,7 @@ from typing import Any
 import paramiko
 import pytest
 
-from kubeboot import errors, retries, waiting
+from kubeboot.base import errors, retries, waiting
 from kubeboot.host import batch_reads
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.command import Result

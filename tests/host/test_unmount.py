@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import Result, timeout_error
 from kubeboot.host.local import LocalHost
@@ -17,7 +17,7 @@ from kubeboot.host.local import LocalHost
 FORCED = "umount -f -l -c -i -- /v"
 WITH_SILENT_SERVER = """
 import ctypes, os, sys
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host import local
 
 point, device = sys.argv[1], os.open("/dev/fuse", os.O_RDWR)

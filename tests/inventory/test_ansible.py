@@ -13,7 +13,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import loader
 from kubeboot.config.loader import Sources
 from kubeboot.config.spec import Taint

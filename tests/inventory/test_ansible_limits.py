@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors, programs
+from kubeboot.base import errors, programs
 from kubeboot.inventory import ansible, ansible_limits
 from tests.inventory.test_ansible_programs import home as home
 from tests.inventory.test_ansible_programs import program

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.inventory import ansible, ansible_programs, ansible_values
 
 LISTED = {"_meta": {"hostvars": {"a": {}}}, "kube_control_plane": {"hosts": ["a"]}}

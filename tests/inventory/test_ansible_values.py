@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config.spec import NodeOptions, Taint
 from kubeboot.inventory import ansible, ansible_messages, ansible_values
 from kubeboot.inventory.model import Inventory, Machine

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import addons, cri
 from kubeboot.config.validate import field_names
 from kubeboot.inventory import ansible, kubespray_report

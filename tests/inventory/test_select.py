@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.inventory.model import Inventory, Machine
 
 GROUPS = {"rack_a": ("cp-1", "w-1", "w-2"), "rack_b": ("w-3", "w-4"), "gpu": ("w-2", "w-4")}

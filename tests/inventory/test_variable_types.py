@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.inventory import ansible, kubespray
 from kubeboot.inventory.model import Machine
 from tests.every import every

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import user_files
+from kubeboot.base import user_files
 from kubeboot.config import file_kinds
 from tests.cli.support import run
 from tests.every import every

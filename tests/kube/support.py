@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Iterator, Mapping
 from unittest import mock
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.http import Endpoint
 from tests.fakes import tls

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config.spec import Artifacts, ClusterSpec, Hooks
 from kubeboot.kube.objects import cluster, configmaps
 

@@ -14,7 +14,7 @@ from typing import IO
 import pytest
 from lablib import build, build_go, build_source, build_upstream, cache, lock, progress, tools
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 

@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 from lablib import build_debian, build_elf, build_files, build_layers, build_upstream, lock
 
-from kubeboot import errors
 from kubeboot.artifacts import oci
+from kubeboot.base import errors
 from tests.lab import elf
 
 LOADER = "/lib/ld-linux-aarch64.so.1"

@@ -13,7 +13,7 @@ import pytest
 from click import testing
 from lablib import machine_inventory, machine_state, main
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.inventory import ansible
 from tests.lab.support import TOP, lab
 

@@ -23,7 +23,7 @@ from lablib import (
 )
 from lablib.machine_vm_image import Image
 
-from kubeboot import errors
+from kubeboot.base import errors
 from tests.lab.support import TOP, lab
 
 pytestmark = pytest.mark.usefixtures("lab_state")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from lablib import machine_labs, machine_libvirt, machine_state, requirements, tools
 
-from kubeboot import errors
+from kubeboot.base import errors
 from tests.lab.support import TOP, lab
 
 pytestmark = [pytest.mark.usefixtures("lab_state"), pytest.mark.needs("linux", "virsh")]

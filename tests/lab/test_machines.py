@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from lablib import machine_docker, machine_labs, machine_state, machine_subnets, tools
 from lablib.machine_state import Machine
 
-from kubeboot import errors
+from kubeboot.base import errors
 from tests.lab.support import lab
 
 pytestmark = pytest.mark.usefixtures("lab_state")

@@ -11,7 +11,7 @@ import yaml
 from click import testing
 from lablib import machine_state, machine_vm_share, main, plain_vagrant, tools
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import loader
 from tests.lab.support import lab
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from lablib import build, build_go, lock, machine_host, machine_libvirt, requirements, tools
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 pytestmark = pytest.mark.needs("linux")
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from lablib import machine_host, machine_labs, machine_requests, machine_state
 
-from kubeboot import errors
+from kubeboot.base import errors
 from tests.lab.support import lab
 
 pytestmark = [pytest.mark.usefixtures("lab_state"), pytest.mark.needs("linux")]

@@ -9,7 +9,7 @@ import pytest
 from lablib import machine_vagrant
 from lablib.machine_state import Lab
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 VANISHED = "Stderr: Error: No such object: 0251bc483d3b"
 

@@ -25,7 +25,7 @@ from lablib import (
 from lablib.machine_state import Lab, Machine
 from lablib.machine_vm_image import Image
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 pytestmark = pytest.mark.needs("linux")
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NoReturn
 from unittest import mock
 
-from kubeboot import errors, user_files
+from kubeboot.base import errors, user_files
 from kubeboot.config import existing_cluster
 from tests.cli.actions import replaced
 from tests.cli.support import Ran, run

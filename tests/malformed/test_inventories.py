@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.inventory import ansible
 from tests.cli.actions import replaced
 from tests.cli.support import Ran, run

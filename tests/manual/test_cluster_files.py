@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.config import addons, validate, workstation_paths
 from kubeboot.config.problems import FieldPath
 from tests.cli.support import run

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config import loader, new_cluster
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import ClusterSpec

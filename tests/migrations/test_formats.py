@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli.effects import EFFECTS, PREVIEWS, Effect
 from kubeboot.engine import journal
 from kubeboot.migrations import formats

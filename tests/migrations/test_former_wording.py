@@ -6,7 +6,7 @@ import hashlib
 
 import pytest
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.migrations.former_wording import FORMER, canonical
 from tests.every import every
 from tests.fakes.typed import type_init

@@ -17,8 +17,8 @@ EARLIER = re.compile(
     re.IGNORECASE,
 )
 EXCEPTIONS = {
-    "kubeboot/actions/state/empty_etcd.py": "guards etcd's data before any migration can run",
-    "kubeboot/actions/state/lineage.py": "compares etcd's own files, which cannot be converted",
+    "kubeboot/cluster/state/empty_etcd.py": "guards etcd's data before any migration can run",
+    "kubeboot/cluster/state/current_data.py": "compares etcd's own files, which cannot be converted",
     "kubeboot/pki/age.py": "the seal is defined by what tells it from an unsealed backup",
     "templates/addons/gateway/objects.yaml.j2": "explains a name that a workload must keep",
     "templates/etcd/snapshot.sh.j2": "runs on the machine without kubeboot, and finds all its snapshots",

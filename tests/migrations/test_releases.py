@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.network import firewall
 from kubeboot.config import existing_cluster, new_cluster
 from kubeboot.config.spec import ClusterSpec

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator
 
-from kubeboot.components.network import cni_config, handover, packet_rules
+from kubeboot.components.network import backend_switch, cni_config, packet_rules
 from kubeboot.engine.journal import STATE_DIR
 from tests.fakes.datacentre import cilium, pod_network, pods
 from tests.fakes.datacentre.cilium_chart import OPERATOR_LABELS
@@ -92,7 +92,7 @@ def _flannel(estate: Estate, cluster: Cluster) -> Iterator[str]:
         if not carrier or (carrier.name == "wireguard") not in cluster.wanted[encryption]:
             yield f"{source.name} does not reach the pods of {target.name} through the requested tunnel"
     for node in nodes:
-        if node.rule_table or handover.NFT_TABLE in node.nft:
+        if node.rule_table or backend_switch.NFT_TABLE in node.nft:
             yield f"{node.name} still has the temporary rules of a switch"
         runs_gate = b"KUBEBOOT_GATE_UNSETTLED" in (node.read(packet_rules.UNIT_FILE) or b"")
         if runs_gate and b"kubeboot-policy-gate" not in (node.read(cni_config.PATH) or b""):

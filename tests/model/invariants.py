@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from kubeboot.components.network import handover
+from kubeboot.components.network import backend_switch
 from kubeboot.engine.journal import STATE_DIR
 from tests.fakes.datacentre import pod_network
 from tests.fakes.datacentre.api_server import ApiServer
@@ -61,7 +61,7 @@ class Witness:
         if any(len(voters(store)) > 2 for store in self.quorate - _quorate(self.centre)):
             self.seen.append("etcd was without a quorum during the command")
         for source, target in self.pod_paths:
-            is_switching = handover.NFT_TABLE in (*source.nft, *target.nft)
+            is_switching = backend_switch.NFT_TABLE in (*source.nft, *target.nft)
             if is_switching and not pod_network.carrier(source, target):
                 self.seen.append(f"{source.name} lost the pods of {target.name} during the network switch")
         self.seen.extend(self._undrained_reboots())

@@ -7,7 +7,7 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from tests.fakes.datacentre.centre import DataCentre, KillPoint, Result
 from tests.model import sites
 from tests.model.commands import CLUSTER_FILES, CONTROL_PLANE, Command, Consent, Source, Way

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot.actions.machine import affiliation
 from kubeboot.cli.cluster_sources import Choice
+from kubeboot.cluster.machine import affiliation
 from kubeboot.components.workloads.health import Health
 from kubeboot.steps.files import EnsureFile
 from tests.model.commands import CONTROL_PLANE, WORKER, Command, Source, Way
@@ -104,7 +104,7 @@ BUGS = {
         "another cluster was changed|cluster is gone", {"cli.cluster_files.read": _without_id}
     ),
     "up overlooks an unfinished repair": Bug(
-        "`etcd .*` is unfinished|last copy", {"actions.machine.unfinished_repair.find": _nothing}
+        "`etcd .*` is unfinished|last copy", {"cluster.machine.unfinished_repair.find": _nothing}
     ),
     "a rotation overlooks load balancers": Bug(
         "lb-1, `the key", {"fleet.runs.run.FleetRun.find_absent": _only_nodes}
@@ -114,11 +114,11 @@ BUGS = {
     ),
     "a restore keeps the former tunnel": Bug(
         "networking.encryption|requested tunnel",
-        {"fleet.backup.plans.reconnection.plan_reconnection": _without_switch},
+        {"operations.backup.plans.reconnection.plan_reconnection": _without_switch},
     ),
-    "up does not update haproxy": Bug("haproxy", {"fleet.up.server_lists.update_all": _nothing}),
+    "up does not update haproxy": Bug("haproxy", {"operations.up.server_lists.update_all": _nothing}),
     "an equal CA proves membership": Bug(
-        "another cluster was changed", {"actions.machine.affiliation.classify": _by_authority}
+        "another cluster was changed", {"cluster.machine.affiliation.classify": _by_authority}
     ),
     "access overlooks RoleBindings": Bug(
         "has access|nothing was in its way", {"kube.objects.personal_access.list_all": _without_role_bindings}
@@ -139,12 +139,12 @@ BUGS = {
     ),
     "os reboot does not drain": Bug(
         "rebooted without a drain",
-        {"fleet.maintenance.plans.plan_drain": lambda plan, *more: plan(*more).only(lambda _: False)},
+        {"operations.os.plans.plan_drain": lambda plan, *more: plan(*more).only(lambda _: False)},
         lambda script: script.fleet("os reboot"),
     ),
     "a reboot follows the cordon without any eviction": Bug(
         r"lost \d of its \d replicas at once",
-        {"fleet.maintenance.plans.plan_drain": _without_evictions},
+        {"operations.os.plans.plan_drain": _without_evictions},
         _reboot_with_two_workers,
     ),
     "nothing waits for applications": Bug(
@@ -165,7 +165,7 @@ MAINTENANCE_BUGS = {
         f"had crashed|{_UNREADY}", {"components.workloads.health.judge": _forgiving}
     ),
     "nothing is checked at the end": Bug(
-        _UNREADY, {"actions.workloads.guard.WorkloadGuard.finish": _nothing}
+        _UNREADY, {"cluster.workloads.guard.WorkloadGuard.finish": _nothing}
     ),
     "parallel drains do not know of each other's evictions": Bug(_SHORT, {f"{_LEDGER}.take": _nothing}),
     "pods that stay go down at any time": Bug(

@@ -6,7 +6,7 @@ import dataclasses
 import json
 import random
 
-from kubeboot.paths import POOL_RECORD
+from kubeboot.base.paths import POOL_RECORD
 from tests.fakes.api import merge
 from tests.model import sites
 from tests.model.commands import WORKER, Command, Source, Way

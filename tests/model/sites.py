@@ -6,7 +6,7 @@ import dataclasses
 import functools
 from pathlib import Path
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import DataCentre, Result, roles
 

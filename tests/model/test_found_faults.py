@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot.actions.machine import affiliation
-from kubeboot.actions.protections import revocations
+from kubeboot.cluster.machine import affiliation
+from kubeboot.cluster.protections import revocations
 from kubeboot.components.etcd.withdrawals import Withdrawals
 from kubeboot.components.load_balancer import haproxy
 from tests.fakes.datacentre import scheduler

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
-from kubeboot.components.network import firewall, handover
+from kubeboot.components.network import backend_switch, firewall
 from kubeboot.components.network.flannel_backends import BY_ENCRYPTION, VXLAN, WIREGUARD, Backend
 from kubeboot.engine.journal import STATE_DIR
-from kubeboot.fleet.network_switch.stages import ClusterSwitch
 from kubeboot.host.model import Listener
+from kubeboot.operations.up.network_switch.stages import ClusterSwitch
 from tests.fakes.datacentre import pod_network
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Result
 from tests.fakes.datacentre.machine import Machine
@@ -141,7 +141,7 @@ def test_a_reset_during_the_switch_removes_the_temporary_rules() -> None:
     site.stop_at_probe("wireguard")
     assert site.worker.rule_table
     site.centre.run("reset --yes", on="a-w-1").require_success()
-    assert not site.worker.rule_table and handover.NFT_TABLE not in site.worker.nft
+    assert not site.worker.rule_table and backend_switch.NFT_TABLE not in site.worker.nft
 
 
 def remove_module(machine: Machine) -> None:

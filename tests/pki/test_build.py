@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509 import verification
 from cryptography.x509.oid import NameOID
 
-from kubeboot import clocks, errors
+from kubeboot.base import clocks, errors
 from kubeboot.components.kubelet import certificate
 from kubeboot.config import spec
 from kubeboot.pki import build, inspect, pem, profiles

@@ -11,8 +11,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import ExtensionOID
 
-from kubeboot import errors
-from kubeboot.actions.charts import chart_certificates
+from kubeboot.base import errors
+from kubeboot.cluster.charts import chart_certificates
 from kubeboot.pki import build, inspect, pem
 from kubeboot.pki.profiles import Profile, Usage
 from tests.fakes.pki import AT, authority, leaf

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.pki import addresses, kubeconfig
 from kubeboot.pki.kubeconfig import Kubeconfig
 from tests.fakes.pki import authority

@@ -7,7 +7,7 @@ import base64
 import pytest
 from cryptography.hazmat.primitives import serialization
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.pki import build, pem, possession, profiles
 
 

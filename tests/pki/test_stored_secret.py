@@ -7,7 +7,7 @@ import base64
 import nacl.secret
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.credentials import shared_certs
 from kubeboot.pki import stored_secret
 

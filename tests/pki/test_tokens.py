@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.pki import build, pem, sealed, tokens
 from kubeboot.pki.tokens import BootstrapToken
 from tests.fakes.pki import authority

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot.actions.machine import run_plan
+from kubeboot.cluster.machine import run_plan
 from kubeboot.engine.plan import Plan
 from tests.cli.support import golden
 from tests.fakes.datacentre import boundary

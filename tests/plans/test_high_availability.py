@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
 from kubeboot.components.node.leave import DeleteNode, MoveEndpoint
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.node import NodeSettings

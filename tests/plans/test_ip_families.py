@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot import templating, yaml_text
+from kubeboot.base import templating, yaml_text
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.components.load_balancer import haproxy, keepalived

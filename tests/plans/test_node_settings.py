@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.spec import ClusterSpec, Networking, NodeOptions
 from kubeboot.host.model import Facts, Nic, parse_facts

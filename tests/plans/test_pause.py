@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd.learner import MEMBERS
 from kubeboot.components.etcd.stacked_etcd import MANIFEST

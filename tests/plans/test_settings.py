@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.objects.cluster import NodeInfo

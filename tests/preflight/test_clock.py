@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.paths import PKI_DIR
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes import tls
 from tests.fakes.host import FakeHost

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kubeboot.components.network import restricted_ports
-from tests.actions.doctor.test_doctor_outages import SMALL, broken
+from tests.operations.doctor.test_doctor_outages import SMALL, broken
 from tests.preflight import seeds
 from tests.preflight.test_values_in_effect import FLAG_FILES, flags_in
 

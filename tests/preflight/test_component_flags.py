@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.preflight import component_flags, kubelet_settings

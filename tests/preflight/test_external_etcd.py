@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd.external_etcd import certificate_files, steps
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
 from kubeboot.host.model import Facts
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import build
 from kubeboot.preflight import checks, external_etcd
 from kubeboot.preflight.model import PreflightContext

@@ -14,13 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.network.restricted_ports import UNIT
 from kubeboot.host import commands, iptables
 from kubeboot.host.command import NftCrashed, Result
 from kubeboot.host.local import LocalHost
-from tests.actions.doctor.test_doctor_outages import SMALL, broken, errors
 from tests.components.network.test_restricted_ports_script import Namespace
+from tests.operations.doctor.test_doctor_outages import SMALL, broken, errors
 from tests.preflight.faults_hardening import crash_nft
 
 NETFILTER, BEGIN, END, NEW_SET, NFTABLES, INET = 12, 0x10, 0x11, 0xA09, 10, 1

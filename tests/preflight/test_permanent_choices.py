@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import existing_cluster
 from kubeboot.config.existing_cluster import FIXED, from_data
 from kubeboot.config.spec import ClusterSpec

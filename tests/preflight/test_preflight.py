@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config.spec import ClusterSpec, Containerd
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Link, Listener

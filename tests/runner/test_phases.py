@@ -32,7 +32,7 @@ def selected(line: str) -> list[str]:
         ("--all -x tests/pki/", ["tests/pki"]),
         ("--fast --ignore tests/pki --maxfail 2", ["tests"]),
         ("tests/e2e", DEFAULT),
-        (f"{LONG} tests/test_log.py::test_a", ["tests/test_log.py::test_a", LONG]),
+        (f"{LONG} tests/base/test_log.py::test_a", ["tests/base/test_log.py::test_a", LONG]),
         (f"--fast {LIFECYCLE}", []),
         ("--vm", ["tests/e2e"]),
     ],
@@ -100,10 +100,10 @@ def test_a_change_selects_the_journeys_that_cover_it() -> None:
     assert covering("LICENSE") == []
     assert covering("kubeboot/unlisted.py") == DEFAULT
     assert covering("kubeboot/components/control_plane/availability.py") == DEFAULT
-    assert "tests/e2e/test_restore_backup.py" in covering("kubeboot/fleet/backup/plans/reconnection.py")
+    assert "tests/e2e/test_restore_backup.py" in covering("kubeboot/operations/backup/plans/reconnection.py")
     assert covering(LIFECYCLE) == [LIFECYCLE]
     assert covering("tests/e2e/support/outside_client.py") == ["tests/e2e/test_encrypt_traffic.py", LIFECYCLE]
-    assert {LIFECYCLE} < set(covering("kubeboot/fleet/upgrade/new.py")) < set(ALL)
+    assert {LIFECYCLE} < set(covering("kubeboot/operations/upgrade/new.py")) < set(ALL)
 
 
 @pytest.mark.needs("git")

@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine.execute import RunContext, execute_step
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, View
 from kubeboot.engine.values import Key, Values

@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, waiting
+from kubeboot.base import errors, waiting
 from kubeboot.components.control_plane import api_server_pause, availability
 from kubeboot.components.etcd import learner
 from kubeboot.components.node import drain, placement, server_clients

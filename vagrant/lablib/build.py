@@ -9,8 +9,8 @@ import types
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from kubeboot import errors
 from kubeboot.artifacts import bundle, bundle_writer, oci
+from kubeboot.base import errors
 from lablib import (
     build_debian,
     build_elf,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import debian_mirror, lock, tools
 
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"

@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import build_elf, lock
 
 

@@ -6,7 +6,7 @@ import re
 import shutil
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import build_debian, cache, lock, progress, tools
 
 OLDEST = (1, 21)

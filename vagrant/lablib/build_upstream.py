@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import IO
 from urllib.parse import urlsplit
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import lock
 
 PROBE_SECONDS = 3.0

@@ -9,7 +9,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 OVERRIDE = "KUBEBOOT_LAB_DEBIAN_MIRROR"
 _SCRIPT = Path("/usr/bin/mmdebstrap")

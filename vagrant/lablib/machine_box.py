@@ -9,7 +9,7 @@ import shutil
 import tarfile
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import cache, machine_image, machine_vm_arch, machine_vm_image, tools
 from lablib.machine_host import as_root
 from lablib.machine_state import Lab

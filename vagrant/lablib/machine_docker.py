@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_state, tools
 from lablib.machine_host import as_root
 

@@ -14,7 +14,7 @@ import itertools
 import json
 from collections.abc import Iterable, Sequence
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_docker, tools
 from lablib.machine_host import as_root
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_state, tools
 from lablib.progress import say
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import build_debian, cache, debian_mirror, machine_host, machine_vm_arch, tools
 from lablib.machine_host import as_root
 from lablib.progress import say

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import (
     machine_box,
     machine_docker,

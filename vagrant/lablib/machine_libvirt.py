@@ -13,7 +13,7 @@ import stat
 from pathlib import Path
 from xml.etree import ElementTree
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_box, machine_host, machine_state, machine_vm, machine_vm_image, tools
 from lablib.machine_host import as_root
 from lablib.machine_state import Lab

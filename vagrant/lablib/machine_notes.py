@@ -7,7 +7,7 @@ import json
 
 import click
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_inventory, machine_state
 
 NAME = click.option("--name", default="lab", show_default=True, help="The name of the lab.", metavar="LAB")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_box, machine_state
 from lablib.machine_state import PLAIN, Lab
 from lablib.machine_vagrant import CHECKOUT

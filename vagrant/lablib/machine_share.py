@@ -17,7 +17,7 @@ import zipfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import cache, tools
 from lablib.machine_state import BUNDLE, SHARE
 from lablib.progress import say

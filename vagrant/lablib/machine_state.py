@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 Role = Literal["control_plane", "worker", "load_balancer", "etcd"]
 Network = ipaddress.IPv4Network

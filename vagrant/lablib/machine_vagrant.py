@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Deadlines, Login

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import shutil
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_box, machine_libvirt, machine_state, machine_vagrant, requirements
 from lablib.machine_state import PLAIN, Lab
 from lablib.progress import say

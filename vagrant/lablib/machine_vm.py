@@ -23,7 +23,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_egress, machine_host, machine_vagrant, machine_vm_image, tools
 from lablib.machine_state import Lab, Machine
 from lablib.machine_vm_arch import ARCHITECTURES, KERNEL_OPTIONS

@@ -9,7 +9,7 @@ import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import cache, machine_image, machine_vm_arch, tools
 from lablib.machine_host import as_root
 from lablib.progress import say

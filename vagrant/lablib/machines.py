@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import (
     build,
     lock,

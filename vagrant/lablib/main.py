@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 import click
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 COMMANDS: Mapping[str, str] = {
     "after-vagrant": "plain_vagrant",

@@ -10,7 +10,7 @@ import re
 
 import click
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import (
     machine_box,
     machine_labs,

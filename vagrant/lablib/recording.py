@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_state, recording_pages, recording_run, recording_transcript
 
 

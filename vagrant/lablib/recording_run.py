@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import machine_state, tools
 from lablib.machine_vagrant import CHECKOUT
 from lablib.progress import say

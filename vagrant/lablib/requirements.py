@@ -8,7 +8,7 @@ import platform
 import shutil
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from lablib import (
     build,
     build_debian,

@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 PACKAGES = {
     "apt-get": "apt",

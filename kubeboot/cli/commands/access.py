@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
 from kubeboot.cli import options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
@@ -67,8 +67,8 @@ def access() -> None:
 @click.pass_context
 def issue(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print only the kubeconfig on stdout. Its key is stored nowhere else."""
-    from kubeboot.actions.access import issue as issuing
     from kubeboot.config import syntax
+    from kubeboot.operations.access import issue as issuing
 
     name, server = params["name"], server_url(params["server"])
     request = issuing.Request(name, params["role"], params["namespace"], params["ttl"], params["ca_keys"])
@@ -109,7 +109,7 @@ def _connect(ctx: click.Context, server: str | None, warn: Callable[[str], None]
     if server:
         return api, server, ""
     if remote and remote.over_ssh:
-        from kubeboot.fleet.access import kubeconfig
+        from kubeboot.operations.kubeconfig import kubeconfig
 
         direct = kubeconfig.fetch(*remote.over_ssh, warn=warn).config
         return api, direct.server, direct.tls_server_name

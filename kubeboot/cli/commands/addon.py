@@ -7,19 +7,19 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
+from kubeboot.base.quoting import arg
 from kubeboot.cli import options, prompt
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
 from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
-    from kubeboot.actions.addons.addon import AddonOptions, AddonState
     from kubeboot.config.spec import ClusterSpec
     from kubeboot.kube.clients.api import ApiView
+    from kubeboot.operations.addons.addon import AddonOptions, AddonState
 
 T = TypeVar("T")
 
@@ -56,8 +56,8 @@ def addon() -> None:
 @click.pass_context
 def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print a table on stdout."""
-    from kubeboot.actions.addons import addon as action
     from kubeboot.cli.output import results
+    from kubeboot.operations.addons import addon as action
 
     runtime = command_output.open_log(ctx, dry_run=True)
     states = _read_catalogue(ctx, action.list_addons)
@@ -93,7 +93,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @click.pass_context
 def show(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print one addon on stdout. The exit code is 1 if it is enabled but fails its health check."""
-    from kubeboot.actions.addons import addon as action
+    from kubeboot.operations.addons import addon as action
 
     runtime = command_output.open_log(ctx, dry_run=True)
     if params["print_objects"] and params["print_values"]:
@@ -110,8 +110,8 @@ def show(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN40
 
 
 def _print_objects(ctx: click.Context, name: str) -> int:
-    from kubeboot.actions.addons import for_git
     from kubeboot.config import kubernetes_yaml
+    from kubeboot.operations.addons import for_git
 
     runtime = current_runtime(ctx)
     export = _read_cluster(ctx, "objects", lambda api: for_git.read(name, api))
@@ -127,8 +127,8 @@ def _print_objects(ctx: click.Context, name: str) -> int:
 
 
 def _print_values(ctx: click.Context, name: str) -> int:
-    from kubeboot import yaml_text
-    from kubeboot.actions.cilium import helm_values
+    from kubeboot.base import yaml_text
+    from kubeboot.operations.addons import helm_values
 
     rendering = _read_cluster(ctx, "values", lambda api: helm_values.read(name, api))
     data = {"name": name, "version": rendering.version, "values": rendering.values}
@@ -156,8 +156,8 @@ def _read_catalogue(
     ctx: click.Context, read: Callable[[ClusterSpec, ApiView | None], T], *, needs_state: bool = False
 ) -> T:
     """Read addons with their state. The catalogue needs no cluster, unless the user has named one."""
-    from kubeboot.actions.addons import addon as action
     from kubeboot.cli.cluster_selection import NoCluster, Selection
+    from kubeboot.operations.addons import addon as action
 
     selection = Selection(ctx)
     spec = selection.spec
@@ -244,8 +244,8 @@ _change_options = options.combine(cluster_options, options.dry_run_option, optio
 @fails_last
 def enable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Enable the addon, and wait until it works."""
-    from kubeboot.actions.addons import addon as action
     from kubeboot.kube.objects.names import shortened
+    from kubeboot.operations.addons import addon as action
 
     change = _read_options(
         ctx, name, params, values=dict(map(_parse_value, params["set"])), wait=not params["no_wait"]
@@ -274,8 +274,8 @@ def _read_options(
     **own: Any,  # noqa: ANN401 - fields of AddonOptions
 ) -> AddonOptions:
     """Combine the options that `enable` and `disable` share with the command-specific ones in `own`."""
-    from kubeboot.actions.addons import addon as action
     from kubeboot.cli.cluster_selection import Selection
+    from kubeboot.operations.addons import addon as action
 
     selection = Selection(ctx)
     spec, remote = selection.spec, selection.remote()
@@ -292,7 +292,7 @@ def _read_options(
 
 
 def _parse_value(text: str) -> tuple[str, Any]:
-    from kubeboot import yaml_text
+    from kubeboot.base import yaml_text
     from kubeboot.config import url_credentials
 
     name, equals, value = text.partition("=")
@@ -381,8 +381,8 @@ def import_(
     **params: Any,  # noqa: ANN401 - click's parameters
 ) -> int:
     """Write the addon's directory, and report which parts of the chart were left out."""
-    from kubeboot import user_files
-    from kubeboot.actions.charts import import_chart as action
+    from kubeboot.base import user_files
+    from kubeboot.cluster.charts import import_chart as action
     from kubeboot.config.addons import DESCRIPTION, OBJECTS
 
     runtime = command_output.open_log(ctx, dry_run=True)
@@ -432,7 +432,7 @@ def import_(
 @click.pass_context
 def disable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Disable the addon, and report how many volumes are kept."""
-    from kubeboot.actions.addons import addon as action
+    from kubeboot.operations.addons import addon as action
 
     change = _read_options(ctx, name, params, delete_volumes=params["delete_volumes"])
     if change.delete_volumes and not change.dry_run:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -16,9 +16,9 @@ from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import LoginPrompter
-    from kubeboot.fleet.adopt.comparison.report import Change
-    from kubeboot.fleet.adopt.preview import AdoptionPlan
     from kubeboot.fleet.options import FleetOptions
+    from kubeboot.operations.adopt.comparison.report import Change
+    from kubeboot.operations.adopt.preview import AdoptionPlan
 
 
 @click.command(
@@ -50,7 +50,7 @@ def adopt(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     run_options, prompter = fleet.options, fleet.prompter
     if params["dry_run"]:
         return (_print_rollback if params["undo"] else _print_plan)(ctx, run_options, prompter)
-    from kubeboot.fleet.adopt import apply, rollback
+    from kubeboot.operations.adopt import apply, rollback
 
     run = rollback.undo if params["undo"] else apply.adopt
     with command_output.open_output(ctx) as emit:
@@ -59,7 +59,7 @@ def adopt(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
 
 def _print_rollback(ctx: click.Context, run_options: FleetOptions, prompter: LoginPrompter) -> int:
-    from kubeboot.fleet.adopt import rollback
+    from kubeboot.operations.adopt import rollback
 
     with command_output.open_output(ctx, dry_run=True) as emit:
         changes = rollback.plan(run_options, emit, prompter)
@@ -67,7 +67,7 @@ def _print_rollback(ctx: click.Context, run_options: FleetOptions, prompter: Log
 
 
 def _print_plan(ctx: click.Context, run_options: FleetOptions, prompter: LoginPrompter) -> int:
-    from kubeboot.fleet.adopt import preview
+    from kubeboot.operations.adopt import preview
 
     with command_output.open_output(ctx, dry_run=True) as emit:
         found = preview.plan(run_options, emit, prompter)
@@ -90,7 +90,7 @@ def _plan_data(found: AdoptionPlan) -> dict[str, Any]:
 
 def _plan_text(found: AdoptionPlan) -> str:
     """Format the plan as a Cluster file, with everything except the configuration in comments."""
-    from kubeboot import yaml_text
+    from kubeboot.base import yaml_text
 
     lines = [
         "`kubeboot adopt` will run these stages in order:"

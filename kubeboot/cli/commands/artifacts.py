@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli import config_flags, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output

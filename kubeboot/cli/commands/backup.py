@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import printable, user_files
+from kubeboot.base import printable, user_files
 from kubeboot.cli import backup_options, fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.fleet.backup.contents import Backup
+    from kubeboot.operations.backup.contents import Backup
 
 _force_option = click.option("--force", is_flag=True, help="overwrite the file if it exists")
 
@@ -67,7 +67,7 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     passphrase = backup_options.read_passphrase(runtime, params)
     recipients = backup_options.read_recipients(params)
     from kubeboot.cli import fleet_selection
-    from kubeboot.fleet.backup import create as create_backup
+    from kubeboot.operations.backup import create as create_backup
 
     fleet = fleet_selection.select(ctx)
     request = create_backup.CreateOptions(
@@ -143,8 +143,8 @@ def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 @click.pass_context
 def extract(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Verify the backup, then write its snapshot."""
-    from kubeboot.actions.etcd.snapshot import require_writable
-    from kubeboot.fleet.backup import backup_file
+    from kubeboot.operations.backup import backup_file
+    from kubeboot.operations.etcd.snapshot import require_writable
 
     path = params["snapshot"]
     require_writable(path, params["force"])
@@ -161,7 +161,7 @@ def extract(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
 
 
 def _open(ctx: click.Context, params: dict[str, Any]) -> AbstractContextManager[Backup]:
-    from kubeboot.fleet.backup import backup_file
+    from kubeboot.operations.backup import backup_file
 
     runtime = command_output.open_log(ctx, dry_run=True)
     return backup_file.open_backup(params["file"], backup_options.read_credentials(runtime, params))
@@ -169,9 +169,9 @@ def _open(ctx: click.Context, params: dict[str, Any]) -> AbstractContextManager[
 
 def _data(path: str, opened: Backup) -> dict[str, Any]:
     from kubeboot.config import harmless_settings
-    from kubeboot.fleet.backup import gaps
     from kubeboot.fleet.discovery import record
     from kubeboot.kube.objects import configmaps, environment
+    from kubeboot.operations.backup import gaps
 
     spec = opened.spec
     return {

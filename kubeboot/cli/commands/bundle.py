@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
+from kubeboot.base.quoting import arg
 from kubeboot.cli import config_flags, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
     from kubeboot.config.spec import ClusterSpec

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import printable
+from kubeboot.base import printable
+from kubeboot.base.paths import ADMIN_CONF
 from kubeboot.cli import options, secret_options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output, results
 from kubeboot.cli.runtime import current_runtime
-from kubeboot.paths import ADMIN_CONF
 
 if TYPE_CHECKING:
-    from kubeboot.actions.status.status import CertificateStatus
+    from kubeboot.operations.status.status import CertificateStatus
 
 
 _ROTATE = "rotate a CA or a cluster key in stages; run the same command again to resume"
@@ -45,8 +45,8 @@ def certs() -> None:
 @click.pass_context
 def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Upload the certificates, and print only the key on stdout."""
-    from kubeboot.actions.machine import cluster_access, named_cluster
-    from kubeboot.actions.state import own_keys
+    from kubeboot.cluster.machine import cluster_access, named_cluster
+    from kubeboot.cluster.state import own_keys
     from kubeboot.engine.values import Secret
     from kubeboot.host.local import LocalView
     from kubeboot.kube.bootstrap import rbac, uploaded_certs
@@ -98,11 +98,11 @@ def certificate_key(ctx: click.Context) -> int:
 @click.pass_context
 def status(ctx: click.Context) -> int:
     """Print the certificates and, if the API is reachable, those of addons and the waiting kubelets."""
-    from kubeboot import errors, retries, unknown
-    from kubeboot.actions.machine import cluster_access
-    from kubeboot.actions.status import status as status_action
+    from kubeboot.base import errors, retries, unknown
+    from kubeboot.cluster.machine import cluster_access
     from kubeboot.components.cluster import foreign_cluster
     from kubeboot.host.local import LocalView
+    from kubeboot.operations.status import status as status_action
 
     runtime = command_output.open_log(ctx)
     host = LocalView()
@@ -178,7 +178,7 @@ _RENEWERS = {"timer": "this machine", "kubelet": "the kubelet", "nobody": "you"}
 @click.pass_context
 def renew(ctx: click.Context, names: tuple[str, ...], ca_keys: str | None, dry_run: bool) -> int:
     """Renew the certificates, and print the result."""
-    from kubeboot.actions import renew_certificates as renew_action
+    from kubeboot.operations.certs import renew_certificates as renew_action
 
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         renewed = renew_action.renew(names, ca_keys, emit, dry=dry_run)

@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable, timeouts
+from kubeboot.base import errors, printable, timeouts
+from kubeboot.base.quoting import arg
 from kubeboot.cli import config_flags, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 from kubeboot.config import layers
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
-    from kubeboot.actions.cloud_init.user_data import Download, Request
     from kubeboot.config.loader import LoadedConfig
+    from kubeboot.operations.cloud_init.user_data import Download, Request
 
 _URL = re.compile(r"https?://(?!/)[\w.~:/?#\[\]@!$&'()*+,;=%-]+", re.ASCII)
 _SHA256 = re.compile(r"(?:sha256:)?([0-9a-f]{64})")
@@ -81,7 +81,7 @@ _SHA256 = re.compile(r"(?:sha256:)?([0-9a-f]{64})")
 @click.pass_context
 def cloud_init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write the files, and print how to use them. No secret is printed."""
-    from kubeboot.actions.cloud_init import create
+    from kubeboot.operations.cloud_init import create
 
     runtime, directory = current_runtime(ctx), Path(params["to"])
     download = _download(params["download_url"], params["download_sha256"])
@@ -107,7 +107,7 @@ def cloud_init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
 
 
 def _download(url: str | None, checksum: str | None) -> Download | None:
-    from kubeboot.actions.cloud_init.user_data import Download
+    from kubeboot.operations.cloud_init.user_data import Download
 
     if url is None and checksum is None:
         return None
@@ -125,9 +125,9 @@ def _download(url: str | None, checksum: str | None) -> Download | None:
 
 
 def _request(params: dict[str, Any], loaded: LoadedConfig, download: Download | None) -> Request:
-    from kubeboot.actions.cloud_init.user_data import Request
-    from kubeboot.actions.setup import readable_passwords
+    from kubeboot.cluster.setup import readable_passwords
     from kubeboot.config import destinations
+    from kubeboot.operations.cloud_init.user_data import Request
 
     destinations.require_recipients(loaded.spec, None)
     if params["ca_key_command"] is not None and not params["ca_key_command"].strip():

@@ -9,7 +9,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.cli import config_flags, fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.runtime import Runtime, current_runtime
@@ -50,7 +50,7 @@ def config() -> None:
 @click.pass_context
 def print_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the configuration as a file that kubeboot reads."""
-    from kubeboot import errors
+    from kubeboot.base import errors
     from kubeboot.config import new_cluster, placeholders
     from kubeboot.config import schema as config_schema
     from kubeboot.config.spec import ClusterSpec
@@ -77,7 +77,7 @@ def print_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 def _read_running(ctx: click.Context) -> dict[str, Any]:
     from kubeboot.cli import fleet_selection
     from kubeboot.config import loader
-    from kubeboot.fleet.discovery import printed_file
+    from kubeboot.operations.config import printed_file
 
     runtime, fleet = current_runtime(ctx), fleet_selection.select(ctx)
     stored = printed_file.fetch(fleet.options.inventory, fleet.prompter)
@@ -126,7 +126,7 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
 
 
 def _print_document(runtime: Runtime, document: dict[str, Any]) -> None:
-    from kubeboot import yaml_text
+    from kubeboot.base import yaml_text
 
     runtime.console.print_verbatim(
         json.dumps(document, indent=2) if runtime.settings.json else yaml_text.dump(document)
@@ -146,7 +146,7 @@ def _print_document(runtime: Runtime, document: dict[str, Any]) -> None:
 def validate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...]) -> int:
     """Print which files are valid. The exit code is 4 if any file is invalid."""
     from kubeboot.cli.output import command_output
-    from kubeboot.fleet import file_checks
+    from kubeboot.operations.config import file_checks
 
     loaded = config_flags.load_config(ctx, (*config, *files), layers.VALIDATE)
     doubts = [f"a new cluster would refuse this: {problem}" for problem in file_checks.check(loaded)]

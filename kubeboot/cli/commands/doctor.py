@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
@@ -37,7 +37,7 @@ def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     spec = selection.spec
     runtime = command_output.open_log(ctx, dry_run=True)
     if machines := selection.machines():
-        from kubeboot.fleet import doctor as fleet_doctor
+        from kubeboot.operations.doctor import over_ssh as fleet_doctor
 
         if params["node_name"]:
             raise errors.UsageProblem(
@@ -46,8 +46,8 @@ def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         diagnosis = fleet_doctor.diagnose(*machines, spec, params["limit"])
         runtime.say(f"examined over SSH: {', '.join(diagnosis.machines) or 'no machine'}")
     else:
-        from kubeboot.actions.doctor import examination
-        from kubeboot.actions.doctor.context import MachineAccess
+        from kubeboot.operations.doctor import examination
+        from kubeboot.operations.doctor.context import MachineAccess
 
         selection.require_member()
         diagnosis = examination.examine(

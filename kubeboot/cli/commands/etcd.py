@@ -9,19 +9,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import printable
+from kubeboot.base import printable
+from kubeboot.base.quoting import arg
 from kubeboot.cli import options, prompt
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output, results
 from kubeboot.cli.runtime import current_runtime
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
-    from kubeboot.actions.etcd.scheduled import SnapshotList
-    from kubeboot.actions.etcd.status import EtcdStatus, MemberStatus
-    from kubeboot.actions.options import EtcdRepairResult, EtcdSnapshot
+    from kubeboot.cluster.options import EtcdRepairResult, EtcdSnapshot
     from kubeboot.engine.events import Emit
     from kubeboot.kube.etcd.etcd_usage import SpaceUsage
+    from kubeboot.operations.etcd.scheduled import SnapshotList
+    from kubeboot.operations.etcd.status import EtcdStatus, MemberStatus
 
 _MEMBER = "kubeboot.cli.commands.etcd_member"
 _MEMBER_COMMANDS = {
@@ -59,7 +59,7 @@ def etcd() -> None:
 @click.pass_context
 def status(ctx: click.Context) -> int:
     """Print the members. The exit code is 1 if any is unhealthy, and 5 if none responds."""
-    from kubeboot.actions.etcd import status as etcd_status
+    from kubeboot.operations.etcd import status as etcd_status
 
     runtime = command_output.open_log(ctx)
     members = etcd_status.status()
@@ -93,8 +93,8 @@ def snapshot() -> None:
 @click.pass_context
 def save(ctx: click.Context, file: str | None, force: bool, dry_run: bool) -> int:
     """Save the snapshot, and print its details."""
-    from kubeboot.actions.etcd import scheduled
-    from kubeboot.actions.etcd import snapshot as etcd_snapshot
+    from kubeboot.operations.etcd import scheduled
+    from kubeboot.operations.etcd import snapshot as etcd_snapshot
 
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         if dry_run:
@@ -121,7 +121,7 @@ def save(ctx: click.Context, file: str | None, force: bool, dry_run: bool) -> in
 @click.pass_context
 def snapshot_list(ctx: click.Context) -> int:
     """Print the list."""
-    from kubeboot.actions.etcd import scheduled
+    from kubeboot.operations.etcd import scheduled
 
     runtime = command_output.open_log(ctx)
     found = scheduled.list_snapshots()
@@ -141,9 +141,9 @@ def snapshot_list(ctx: click.Context) -> int:
 @click.pass_context
 def snapshot_status(ctx: click.Context, file: str) -> int:
     """Print the details of the snapshot. The exit code is 1 if it is incomplete."""
-    from kubeboot.actions.etcd import scheduled
-    from kubeboot.actions.etcd import snapshot as etcd_snapshot
     from kubeboot.host.local import LocalView
+    from kubeboot.operations.etcd import scheduled
+    from kubeboot.operations.etcd import snapshot as etcd_snapshot
 
     runtime = command_output.open_log(ctx)
     checked = etcd_snapshot.status(scheduled.find_path(LocalView(), file))
@@ -173,7 +173,7 @@ def restore(ctx: click.Context, /, file: str | None, yes: bool, undo: bool, dry_
         return _undo(ctx, "restore", dry_run=dry_run)
     if file is None:
         raise click.MissingParameter(ctx=ctx, param_hint="'FILE'", param_type="argument")
-    from kubeboot.actions.etcd import restore as etcd_restore
+    from kubeboot.operations.etcd import restore as etcd_restore
 
     if not (dry_run or yes):
         _confirm(ctx, _RESTORE_LOSES, lambda emit: etcd_restore.restore(file, emit, dry=True))
@@ -199,7 +199,7 @@ def recover(ctx: click.Context, /, yes: bool, undo: bool, dry_run: bool, **_: fl
     """Print the plan, ask for confirmation, recover, and print what to do with the other machines."""
     if undo:
         return _undo(ctx, "recover", dry_run=dry_run)
-    from kubeboot.actions.etcd import repair
+    from kubeboot.operations.etcd import repair
 
     if not (dry_run or yes):
         _confirm(ctx, _RECOVER_LOSES, lambda emit: repair.recover(emit, dry=True))
@@ -214,7 +214,7 @@ def recover(ctx: click.Context, /, yes: bool, undo: bool, dry_run: bool, **_: fl
 
 def _undo(ctx: click.Context, verb: str, *, dry_run: bool) -> int:
     """Abandon an unfinished repair. That loses nothing, and so needs no confirmation."""
-    from kubeboot.actions.etcd import undo
+    from kubeboot.operations.etcd import undo
 
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         was_unfinished = undo.undo(verb, emit, dry=dry_run)
@@ -226,7 +226,7 @@ def _undo(ctx: click.Context, verb: str, *, dry_run: bool) -> int:
 
 def _confirm(ctx: click.Context, loss: str, show_plan: Callable[[Emit], object]) -> None:
     """Ask to confirm a loss of data. `loss` has a placeholder for the cluster."""
-    from kubeboot.actions.removal import reset
+    from kubeboot.operations.remove import reset
 
     consequence = loss.format(reset.describe_cluster())
     prompt.confirm_data_loss(current_runtime(ctx), consequence, f"{consequence}; continue?", show_plan)
@@ -300,7 +300,7 @@ def _member_data(member: MemberStatus) -> dict[str, Any]:
 
 def _status_text(status: EtcdStatus) -> str:
     """Format a table of the members, their problems, and how many more of them may fail."""
-    from kubeboot.actions.etcd import space
+    from kubeboot.operations.etcd import space
 
     head = ("MEMBER", "ENDPOINT", "ROLE", "VERSION", "DB", "IN USE", "TERM", "INDEX", "HEALTH")
     table = results.format_table(head, [_member_row(member) for member in status.members])

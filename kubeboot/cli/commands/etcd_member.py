@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
 from kubeboot.cli import config_flags, options, pool_option, prompt, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.decisions import fails_last
@@ -17,7 +17,7 @@ from kubeboot.cli.runtime import Runtime, current_runtime
 from kubeboot.config import layers
 
 if TYPE_CHECKING:
-    from kubeboot.actions.options import EtcdMachineResult
+    from kubeboot.cluster.options import EtcdMachineResult
     from kubeboot.config.etcd_access import EtcdInvitation
 
 _EXPORT_FOR = ("control-planes", "members")
@@ -81,7 +81,7 @@ def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 
 def _run(ctx: click.Context, params: dict[str, Any], invitation: EtcdInvitation | None) -> int:
-    from kubeboot.actions.options import EtcdMachineOptions
+    from kubeboot.cluster.options import EtcdMachineOptions
 
     loaded = config_flags.load_config(ctx, params["config"], layers.ETCD_MACHINE)
     if invitation is None:
@@ -92,7 +92,7 @@ def _run(ctx: click.Context, params: dict[str, Any], invitation: EtcdInvitation 
         )
     spec = pool_option.placed(loaded.spec)
     member_options = EtcdMachineOptions(spec, invitation, **config_flags.run_fields(ctx, loaded.run))
-    from kubeboot.actions.etcd import member
+    from kubeboot.operations.etcd import member
 
     with command_output.open_output(ctx, dry_run=member_options.dry_run) as emit:
         result = member.set_up_member(member_options, emit)
@@ -150,10 +150,10 @@ def _next_steps(runtime: Runtime, result: EtcdMachineResult) -> str:
 @click.pass_context
 def export(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write a file that only its owner can read; `-` is standard output, unless that is a terminal."""
-    from kubeboot import user_files
-    from kubeboot.actions.etcd import member
+    from kubeboot.base import user_files
     from kubeboot.config import etcd_access
     from kubeboot.host.local import LocalView
+    from kubeboot.operations.etcd import member
 
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     file, joining = params["file"], params["for"]
@@ -176,7 +176,7 @@ def export(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 
 def _write(path: str, data: bytes, *, dry_run: bool) -> None:
     """Write a file that nobody else can read at any time."""
-    from kubeboot import user_files
+    from kubeboot.base import user_files
 
     hint = "specify a file in a directory that the current user can write to"
     with errors.writing(path, hint):
@@ -197,8 +197,8 @@ def _write(path: str, data: bytes, *, dry_run: bool) -> None:
 @click.pass_context
 def remove(ctx: click.Context, name: str, yes: bool, dry_run: bool) -> int:
     """Remove the member, and print how many are left."""
-    from kubeboot.actions.etcd import member
-    from kubeboot.actions.removal import reset
+    from kubeboot.operations.etcd import member
+    from kubeboot.operations.remove import reset
 
     action = f"remove the member {name} from {reset.describe_cluster()}"
     if not dry_run:
@@ -222,8 +222,8 @@ def remove(ctx: click.Context, name: str, yes: bool, dry_run: bool) -> int:
 @click.pass_context
 def set_aside(ctx: click.Context, yes: bool, dry_run: bool) -> int:
     """Move the data, and print where it is."""
-    from kubeboot.actions.etcd import set_aside as action
-    from kubeboot.actions.removal import reset
+    from kubeboot.operations.etcd import set_aside as action
+    from kubeboot.operations.remove import reset
 
     if not dry_run:
         question = f"stop this machine's etcd member of {reset.describe_cluster()}, and set its data aside"

@@ -6,11 +6,11 @@ from typing import Any
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
+from kubeboot.base.quoting import arg
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
-from kubeboot.quoting import arg
 
 
 @click.command(
@@ -49,8 +49,8 @@ def exec_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     def print_line(machine: str, line: str, is_error: bool) -> None:
         (runtime.console.err if is_error else runtime.console.out).write(f"{machine:<{width}}  {line}\n")
 
-    from kubeboot.fleet import exec as fleet_exec
     from kubeboot.fleet.options import ExecOptions
+    from kubeboot.operations.remote import exec as fleet_exec
 
     exec_options = ExecOptions(inventory, tuple(params["argv"]), params["limit"], params["sudo"])
     results = fleet_exec.execute(exec_options, print_line, fleet.prompter)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable, timeouts
+from kubeboot.base import errors, printable, timeouts
 from kubeboot.cli import config_flags, options, pool_option, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.decisions import fails_last
@@ -16,7 +16,7 @@ from kubeboot.cli.runtime import Runtime, current_runtime
 from kubeboot.config import layers
 
 if TYPE_CHECKING:
-    from kubeboot.actions.options import InitOptions, InitResult
+    from kubeboot.cluster.options import InitOptions, InitResult
     from kubeboot.config.etcd_access import EtcdAccess
     from kubeboot.config.layers import ConfiguredSecret
     from kubeboot.engine.values import Secret
@@ -140,7 +140,7 @@ def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None
 def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create the cluster, and print the join commands."""
     init_options = _init_options(ctx, params)
-    from kubeboot.actions.setup import init as init_action
+    from kubeboot.operations.setup import init as init_action
 
     if not init_options.dry_run:
         current_runtime(ctx).console.prepare_for_secret()
@@ -154,8 +154,8 @@ def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 def _forget_removal(runtime: Runtime) -> None:
     """This machine may also be the workstation that has removed the cluster's predecessor."""
-    from kubeboot.actions.machine import named_cluster
     from kubeboot.cli.removed_clusters import RemovedClusters
+    from kubeboot.cluster.machine import named_cluster
 
     removed = RemovedClusters(runtime)
     if not removed.is_empty and (own := named_cluster.read_this_machine()) and own.id:
@@ -163,7 +163,7 @@ def _forget_removal(runtime: Runtime) -> None:
 
 
 def _init_options(ctx: click.Context, params: dict[str, Any]) -> InitOptions:
-    from kubeboot.actions.options import InitOptions
+    from kubeboot.cluster.options import InitOptions
 
     files = (params["certificate_key_file"], params["external_etcd"])
     secret_options.require_one_stdin_reader(params["token_file"], params["config"], *files)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, timeouts
+from kubeboot.base import errors, timeouts
 from kubeboot.cli import config_flags, options, pool_option, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.decisions import fails_last
@@ -16,7 +16,7 @@ from kubeboot.cli.runtime import current_runtime
 from kubeboot.config import layers
 
 if TYPE_CHECKING:
-    from kubeboot.actions.options import JoinOptions
+    from kubeboot.cluster.options import JoinOptions
     from kubeboot.config.node import Role
 
 _DEFAULT_WAIT = datetime.timedelta(minutes=5)
@@ -67,8 +67,8 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
 def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Join the cluster, and print the machine's new role."""
     join_options = _join_options(ctx, params)
-    from kubeboot.actions.setup import join as join_action
     from kubeboot.cli.output import results
+    from kubeboot.operations.setup import join as join_action
 
     with command_output.open_output(ctx, dry_run=join_options.dry_run) as emit:
         result = join_action.join(join_options, emit)
@@ -81,7 +81,7 @@ def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 def _join_options(ctx: click.Context, params: dict[str, Any]) -> JoinOptions:
     """Build the options, and validate all of them before the first connection."""
-    from kubeboot.actions.options import JoinOptions
+    from kubeboot.cluster.options import JoinOptions
 
     secret_options.require_one_stdin_reader(
         params["token_file"], params["config"], params["certificate_key_file"]

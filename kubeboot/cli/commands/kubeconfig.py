@@ -37,8 +37,8 @@ from kubeboot.cli.output import command_output
 def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write the kubeconfig only to stdout or to one file, because it gives full access to the cluster."""
     from kubeboot.cli import fleet_selection
-    from kubeboot.fleet.access import kubeconfig as fleet_kubeconfig
     from kubeboot.fleet.options import MergeOptions
+    from kubeboot.operations.kubeconfig import kubeconfig as fleet_kubeconfig
     from kubeboot.pki.kubeconfig import encode
 
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
@@ -79,7 +79,7 @@ def server_url(text: str | None) -> str | None:
     """Return --server without a trailing slash. Raise UsageProblem if it is not an https URL."""
     if text is None:
         return None
-    from kubeboot import errors
+    from kubeboot.base import errors
     from kubeboot.config import syntax
 
     try:

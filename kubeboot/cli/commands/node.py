@@ -44,10 +44,10 @@ def node() -> None:
 @click.pass_context
 def remove(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Remove the machine, and print how many members etcd has left."""
-    from kubeboot.actions.options import NodeRemoveOptions
-    from kubeboot.actions.removal import remove_node, reset
+    from kubeboot.cluster.options import NodeRemoveOptions
     from kubeboot.fleet.discovery import node_pools
     from kubeboot.kube.objects import member_names
+    from kubeboot.operations.remove import remove_node, reset
 
     name, dry_run = params["name"], params["dry_run"]
     _, plain_name = member_names.split(name)

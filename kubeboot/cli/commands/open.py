@@ -31,8 +31,8 @@ from kubeboot.cli.runtime import current_runtime
 @click.pass_context
 def open_(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Serve the page on the loopback address; the address goes to stdout."""
-    from kubeboot.actions.addons import open_page
     from kubeboot.cli.cluster_selection import Selection
+    from kubeboot.operations.addons import open_page
 
     selection = Selection(ctx)
     spec = selection.spec

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli import fleet_options, options, prompt
 from kubeboot.cli.command import Group
 from kubeboot.cli.commands.upgrade import max_unavailable_option
@@ -16,8 +16,8 @@ from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime, current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.fleet.maintenance.apply import MaintenancePlan
-    from kubeboot.fleet.maintenance.survey import Needs
+    from kubeboot.operations.os.apply import MaintenancePlan
+    from kubeboot.operations.os.survey import Needs
 
 
 _shared_options = options.combine(
@@ -106,8 +106,8 @@ def reboot(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 
 def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) -> int:
     from kubeboot.cli import fleet_selection
-    from kubeboot.fleet.maintenance import apply
-    from kubeboot.fleet.maintenance.options import MaintenanceOptions
+    from kubeboot.operations.os import apply
+    from kubeboot.operations.os.options import MaintenanceOptions
 
     runtime, fleet = current_runtime(ctx), fleet_selection.select(ctx)
     chosen = MaintenanceOptions(
@@ -136,7 +136,7 @@ def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) 
 
 
 def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool) -> None:
-    from kubeboot.cli.output import results, summaries
+    from kubeboot.cli.output import long_lists, results
 
     stages = [stage for stage in plan.stages if stage.machines]
     data = {
@@ -151,8 +151,8 @@ def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool)
         "failures": [dataclasses.asdict(failure) for failure in plan.failures],
     }
     rows: Sequence[Sequence[str]] = [(name, *_describe(each)) for name, each in plan.needs.items()]
-    if runtime.summarizes and len(rows) > summaries.MANY:
-        rows = summaries.merge_rows(rows, lambda row: row[1:])
+    if runtime.summarizes and len(rows) > long_lists.MANY:
+        rows = long_lists.merge_rows(rows, lambda row: row[1:])
     blocks = [results.format_table(("MACHINE", "UPDATES", "NEEDS A REBOOT"), rows)] if rows else []
     if stages:
         lines = (f"  {n}. {stage.title}: {', '.join(stage.machines)}" for n, stage in enumerate(stages, 1))

@@ -32,8 +32,8 @@ _EXIT_CODE = 3
 @click.pass_context
 def preflight(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print all findings. The exit code is 3 if any of them is an error."""
-    from kubeboot.actions.setup.check_machine import run_preflight
     from kubeboot.cli.output import results
+    from kubeboot.operations.setup.check_machine import run_preflight
 
     loaded = config_flags.load_config(ctx, params["config"])
     runtime = command_output.open_log(ctx, dry_run=True)

@@ -37,9 +37,9 @@ from kubeboot.cli.runtime import current_runtime
 @click.pass_context
 def reset(ctx: click.Context, /, yes: bool, force: bool, dry_run: bool, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan, ask for confirmation, and reset. The exit code is 1 if anything was not removed."""
-    from kubeboot.actions.options import ResetOptions
-    from kubeboot.actions.removal import reset as reset_action
     from kubeboot.cli.output import results
+    from kubeboot.cluster.options import ResetOptions
+    from kubeboot.operations.remove import reset as reset_action
 
     runtime = current_runtime(ctx)
     ignored = frozenset(params["ignore_preflight_errors"])

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
 from kubeboot.cli import backup_options, drill, fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.commands.upgrade import max_unavailable_option, no_drain_option
@@ -15,8 +15,8 @@ from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime, current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.fleet.backup.restore import RestoreResult
     from kubeboot.fleet.options import FleetOptions
+    from kubeboot.operations.backup.restore import RestoreResult
 
 
 @click.command(
@@ -69,9 +69,9 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
         )
     if params["drill"]:
         return drill.run(ctx, fleet, prompter, credentials)
-    from kubeboot.fleet.backup import backup_file
-    from kubeboot.fleet.backup import restore as fleet_restore
     from kubeboot.fleet.options import UpgradeOptions
+    from kubeboot.operations.backup import backup_file
+    from kubeboot.operations.backup import restore as fleet_restore
 
     upgrade = UpgradeOptions(fleet, not params["no_drain"], params["max_unavailable"])
     with (

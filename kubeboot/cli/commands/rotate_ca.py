@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.fleet.rotate.preview import RotationPlan
+    from kubeboot.operations.certs.rotate.preview import RotationPlan
 
 SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
 
@@ -55,15 +55,15 @@ SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
 @click.pass_context
 def rotate_ca(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Run the rotation, or print its plan. The exit code is 1 if any machine did not finish."""
-    from kubeboot.actions.options import NO_WAIT
     from kubeboot.cli import fleet_selection
+    from kubeboot.cluster.options import NO_WAIT
     from kubeboot.fleet.options import RotateOptions
 
     fleet = fleet_selection.select(ctx)
     chosen = dataclasses.replace(fleet.options, workloads=NO_WAIT) if params["undo"] else fleet.options
     asked = RotateOptions(chosen, params["name"], params["until"], params["undo"])
     if params["dry_run"]:
-        from kubeboot.fleet.rotate import preview
+        from kubeboot.operations.certs.rotate import preview
 
         with command_output.open_output(ctx, dry_run=True) as emit:
             found = preview.plan(asked, emit, fleet.prompter)
@@ -71,7 +71,7 @@ def rotate_ca(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - cl
             current_runtime(ctx), "RotationPlan", dataclasses.asdict(found), lambda: _plan_text(found)
         )
         return 0
-    from kubeboot.fleet.rotate import apply
+    from kubeboot.operations.certs.rotate import apply
 
     with command_output.open_output(ctx) as emit:
         result = apply.rotate(asked, emit, fleet.prompter)

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, BinaryIO, TextIO
 
 import click
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
     from kubeboot.host.ssh.connection import Connection
@@ -52,7 +52,7 @@ _REMOTE_PATH = re.compile(r"(\[[^/\]]+\]|[^/:]+):(?:~(?:/+|\Z))?(.*)", re.DOTALL
 @click.pass_context
 def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Run the shell or the command, and return its exit code."""
-    from kubeboot.fleet.access import ssh_and_cp
+    from kubeboot.operations.remote import ssh_and_cp
 
     streams = (_binary(ctx, sys.stdin), _binary(ctx, sys.stdout), _binary(ctx, sys.stderr))
     has_terminal = streams[0].isatty() and streams[1].isatty() if params["tty"] is None else params["tty"]
@@ -130,7 +130,7 @@ def _connect(
     ctx: click.Context, params: dict[str, Any], name: str, *, root: bool
 ) -> AbstractContextManager[Connection]:
     from kubeboot.cli import fleet_selection
-    from kubeboot.fleet.access import ssh_and_cp
+    from kubeboot.operations.remote import ssh_and_cp
 
     # Only root can read which cluster a machine is in.
     fleet = fleet_selection.select(ctx, lambda listed: [ssh_and_cp.find(listed, name)] if root else [])

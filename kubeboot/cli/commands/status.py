@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
-from kubeboot.cli.output import command_output, results, summaries
+from kubeboot.cli.output import command_output, long_lists, results
 
 if TYPE_CHECKING:
-    from kubeboot.actions.etcd.scheduled import SnapshotStatus
-    from kubeboot.actions.status.status import NodeStatus, Status
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.components.etcd.data import MissingData
+    from kubeboot.operations.etcd.scheduled import SnapshotStatus
+    from kubeboot.operations.status.status import NodeStatus, Status
     from kubeboot.preflight.model import Finding
 
 _Rows = Sequence[Sequence[str]]
@@ -52,7 +52,7 @@ def status(ctx: click.Context, /, **_: object) -> int:
         "context": selection.context,
     }
     causes = [printable.lines(each.message, f"hint: {each.hint}") for each in findings]
-    merges = runtime.summarizes and len(cluster.nodes) > summaries.MANY
+    merges = runtime.summarizes and len(cluster.nodes) > long_lists.MANY
     command_output.print_output(
         runtime, "Status", data, lambda: printable.blocks(*causes, _text(cluster, machine, merges=merges))
     )
@@ -73,7 +73,7 @@ def _read(selection: Selection) -> tuple[Status, str]:
         raise
     except ApiUnavailable as error:
         problem = error.message
-    from kubeboot.actions.status.status import Status, read_status
+    from kubeboot.operations.status.status import Status, read_status
 
     if problem is not None:
         return Status(problem=problem), ""
@@ -97,7 +97,7 @@ def _compare_machines(
         say("note: no machine was read; with --config FILE or -i INVENTORY, `status` also looks at etcd")
     if survey is None:
         return ()
-    from kubeboot.actions.state import findings
+    from kubeboot.cluster.state import findings
 
     return tuple(findings.of(survey.report(has_api=cluster.problem is None)))
 
@@ -165,7 +165,7 @@ def _text(cluster: Status, machine: str = _THIS_MACHINE, *, merges: bool = False
     behind = ((n.name, f"{n.version}, but the cluster runs {n.behind}") for n in cluster.nodes if n.behind)
     blocks += [
         f"{_each_of(names)} runs {versions}: run `sudo kubeboot upgrade node` on that machine"
-        for names, versions in summaries.by_text(behind, merges=merges)
+        for names, versions in long_lists.by_text(behind, merges=merges)
     ]
     blocks += filter(
         None, [results.format_requests(cluster.requests, merges=merges), _missing_parts(cluster)]
@@ -179,7 +179,7 @@ def _text(cluster: Status, machine: str = _THIS_MACHINE, *, merges: bool = False
 def _merged(rows: _Rows, kind_of: Callable[[Sequence[str]], Hashable]) -> _Rows:
     """Merge the rows that are ready and alike. The others come last, and are merged only if they are many."""
     ready, others = ([row for row in rows if (row[2] == "yes") is wanted] for wanted in (True, False))
-    return [*summaries.merge_rows(ready, kind_of), *summaries.merge_rows(others, kind_of, summaries.MANY)]
+    return [*long_lists.merge_rows(ready, kind_of), *long_lists.merge_rows(others, kind_of, long_lists.MANY)]
 
 
 def _node_kind(row: Sequence[str]) -> Hashable:
@@ -209,7 +209,7 @@ def _not_ready(cluster: Status) -> str:
 
 def _reboots(cluster: Status, machine: str, *, merges: bool) -> str:
     machines = ((machine, cluster.reboot), *((node.name, node.reboot) for node in cluster.nodes))
-    needs = summaries.by_text(((name, "; ".join(why)) for name, why in machines if why), merges=merges)
+    needs = long_lists.by_text(((name, "; ".join(why)) for name, why in machines if why), merges=merges)
     lines = [f"{_each_of(names)} needs a reboot: {reasons}" for names, reasons in needs]
     return (
         printable.lines(*lines, "hint: run `kubeboot os reboot --if-needed --config FILE`") if lines else ""

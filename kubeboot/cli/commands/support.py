@@ -6,7 +6,7 @@ import datetime
 
 import click
 
-from kubeboot import system
+from kubeboot.base import system
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
@@ -32,13 +32,13 @@ def support(
     ctx: click.Context, /, file: str | None, limit: tuple[str, ...], dry_run: bool, **_: object
 ) -> int:
     """Write the archive, and print only its name on stdout."""
-    from kubeboot.actions.support import archive
     from kubeboot.cli.cluster_selection import Selection
+    from kubeboot.operations.support import archive
 
     runtime = command_output.open_log(ctx, dry_run=dry_run)
     selection, time = Selection(ctx), datetime.datetime.now(datetime.UTC)
     if machines := selection.machines():
-        from kubeboot.fleet.support import collect_parts
+        from kubeboot.operations.support.over_ssh import collect_parts
 
         path = file or archive.default_file_name("cluster", time)
         archive.save("cluster", ({}, []), time, path, dry_run=True)  # refuse the path before the slow part

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable, timeouts
+from kubeboot.base import errors, printable, timeouts
 from kubeboot.cli import options, secret_options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
@@ -15,7 +15,7 @@ from kubeboot.cli.output import command_output, results
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.actions.options import TokenCreateOptions
+    from kubeboot.cluster.options import TokenCreateOptions
     from kubeboot.kube.bootstrap.bootstrap_tokens import StoredToken
     from kubeboot.kube.clients.api import ApiView
 
@@ -62,7 +62,7 @@ def token() -> None:
 @click.pass_context
 def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create the token, and print only the token or the join command on stdout."""
-    from kubeboot.actions.options import TokenCreateOptions
+    from kubeboot.cluster.options import TokenCreateOptions
     from kubeboot.config import syntax
 
     _check(params)
@@ -81,8 +81,8 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         join_command=params["print_join_command"],
         certificate_key=key,
     )
-    from kubeboot.actions.machine import cluster_access, endpoint_check
     from kubeboot.cli.cluster_selection import Selection
+    from kubeboot.cluster.machine import cluster_access, endpoint_check
 
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     selection = Selection(ctx)

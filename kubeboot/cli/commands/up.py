@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli import fleet_options, options, prompt
 from kubeboot.cli.address_options import AddressCommand, address_options
 from kubeboot.cli.command import DRY_RUN, Command
@@ -16,8 +16,8 @@ from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
     from kubeboot.cli.fleet_selection import Fleet
-    from kubeboot.fleet.up.reviewed_plan import ReviewedPlan
-    from kubeboot.fleet.up.summary import PlanResult
+    from kubeboot.operations.up.reviewed_plan import ReviewedPlan
+    from kubeboot.operations.up.summary import PlanResult
 
 _OUTPUTS = ("text", "json", "markdown")
 _new_cluster_option = click.option(
@@ -81,14 +81,14 @@ _shared_options = options.combine(
 @fails_last
 def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create or update the cluster. The exit code is 1 if any machine did not finish."""
-    from kubeboot.fleet.up import reviewed_plan
+    from kubeboot.operations.up import reviewed_plan
 
     reviewed = None if params["plan"] is None else reviewed_plan.read(params["plan"])
     fleet = _select(ctx)
     if params["dry_run"] or fleet.options.requests_dry_run:
         preview = _preview(ctx, fleet, reviewed=reviewed)
         return int(any(host.host not in preview.refused for host in preview.failed))
-    from kubeboot.fleet.up import apply as fleet_up
+    from kubeboot.operations.up import apply as fleet_up
 
     with command_output.open_output(ctx) as emit:
         result = fleet_up.up(fleet.options, emit, fleet.prompter, reviewed)
@@ -141,10 +141,10 @@ def _preview(
     ctx: click.Context, fleet: Fleet, out: str | None = None, reviewed: ReviewedPlan | None = None
 ) -> PlanResult:
     """Print the plan, and save it in the file `out` unless it fails."""
-    from kubeboot.actions.machine.run_plan import cancellable
     from kubeboot.cli.output import plan_summary
-    from kubeboot.fleet.up import plan as fleet_plan
-    from kubeboot.fleet.up import reviewed_plan
+    from kubeboot.cluster.machine.run_plan import cancellable
+    from kubeboot.operations.up import plan as fleet_plan
+    from kubeboot.operations.up import reviewed_plan
 
     runtime = current_runtime(ctx)
     with command_output.open_output(ctx, dry_run=True) as feed, cancellable(feed):
@@ -181,7 +181,7 @@ def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     names = ", ".join(machine.name for machine in fleet.options.inventory.machines)
     consequence = f"`down` removes the cluster from {names}"
     from kubeboot.cli.output import reporters
-    from kubeboot.fleet.up import down as fleet_down
+    from kubeboot.operations.remove import down as fleet_down
 
     if not (params["yes"] or dry_run):
         cluster = "the cluster"

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
+from kubeboot.base.quoting import arg
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.fleet.options import UpgradeOptions
-    from kubeboot.fleet.upgrade.preview import UpgradePlan
+    from kubeboot.operations.upgrade.preview import UpgradePlan
 
 
 class Share(click.ParamType[str]):
@@ -103,7 +103,7 @@ def upgrade() -> None:
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan. The exit code is 10 if there is something to do."""
     upgrade_options, prompter = _build_options(ctx, params)
-    from kubeboot.fleet.upgrade import preview
+    from kubeboot.operations.upgrade import preview
 
     with command_output.open_output(ctx, dry_run=True) as emit:
         found = preview.plan(upgrade_options, params["version"], emit, prompter)
@@ -132,8 +132,8 @@ def apply(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
 def _apply(ctx: click.Context, params: dict[str, Any]) -> int:
     upgrade_options, prompter = _build_options(ctx, params)
-    from kubeboot.fleet.upgrade import apply as fleet_upgrade
-    from kubeboot.fleet.upgrade import preview
+    from kubeboot.operations.upgrade import apply as fleet_upgrade
+    from kubeboot.operations.upgrade import preview
 
     with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:
         if params["dry_run"]:
@@ -157,8 +157,8 @@ def _apply(ctx: click.Context, params: dict[str, Any]) -> int:
 def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Roll back the upgrade. The exit code is 1 if any machine did not finish."""
     upgrade_options, prompter = _build_options(ctx, params)
-    from kubeboot.fleet.upgrade import apply as fleet_upgrade
-    from kubeboot.fleet.upgrade import preview
+    from kubeboot.operations.upgrade import apply as fleet_upgrade
+    from kubeboot.operations.upgrade import preview
 
     with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:
         if params["dry_run"]:
@@ -183,7 +183,7 @@ def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @click.pass_context
 def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Upgrade this control plane or worker. The exit code is 1 if it did not finish."""
-    from kubeboot.actions import upgrade_node
+    from kubeboot.operations.upgrade import upgrade_node
 
     version = upgrade_node.control_plane_version()
     if version is not None:

@@ -28,11 +28,11 @@ from kubeboot.cli.output import command_output
 @click.pass_context
 def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the result of each check. The exit code is 1 if any has failed."""
-    from kubeboot import read_only
-    from kubeboot.actions.verify import verification
+    from kubeboot.base import read_only
     from kubeboot.cli import causes
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.cli.output.verify_report import Presentation
+    from kubeboot.operations.verify import verification
 
     started, selection = time.monotonic(), Selection(ctx)
     runtime = command_output.open_log(ctx, dry_run=True)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli import variables
 from kubeboot.cli.habits import table
 from kubeboot.cli.habits.table import Alias, Ignore, Refuse

@@ -7,8 +7,8 @@ import dataclasses
 import re
 from collections.abc import Hashable, Iterator, Sequence
 
-from kubeboot import printable
-from kubeboot.cli.output import brief, summaries, text
+from kubeboot.base import printable
+from kubeboot.cli.output import brief, long_lists, text
 from kubeboot.engine.events import (
     DownloadProgress,
     Event,
@@ -26,7 +26,7 @@ _UNDO_NUMBER = re.compile(r"(?<=^undo/)\d+-")
 
 
 def is_large(event: RunStarted) -> bool:
-    return len(event.hosts) > summaries.MANY
+    return len(event.hosts) > long_lists.MANY
 
 
 class Repeats:
@@ -61,13 +61,13 @@ class Repeats:
 
     def _is_among_first(self, kind: Hashable) -> bool:
         self._counts[kind] += 1
-        return self._counts[kind] <= summaries.FEW
+        return self._counts[kind] <= long_lists.FEW
 
 
 def _kind_of(event: _Message) -> Hashable:
     if isinstance(event, Notice):
-        return event.level, bool(event.host), summaries.outline(event.message, [event.host])
-    return event.state, event.reason, summaries.outline(f"{event.message} {event.hint}", [event.host])
+        return event.level, bool(event.host), long_lists.outline(event.message, [event.host])
+    return event.state, event.reason, long_lists.outline(f"{event.message} {event.hint}", [event.host])
 
 
 def _merged(events: Sequence[_Message]) -> _Message:
@@ -85,7 +85,7 @@ def _merged(events: Sequence[_Message]) -> _Message:
 
 
 def _names(hosts: Iterator[str]) -> str:
-    return summaries.summarize(text.format_hosts(hosts))
+    return long_lists.summarize(text.format_hosts(hosts))
 
 
 class StageCounter:
@@ -113,10 +113,10 @@ def plan_sections(steps: Sequence[StepFinished]) -> Iterator[tuple[str, list[Ste
 
     def kind_of(step: StepFinished) -> Hashable:
         words = f"{_UNDO_NUMBER.sub('', step.step)} {step.summary or step.title} {step.outage} {step.hint}"
-        return step.state, step.change, step.impact, summaries.pattern(words, [step.host])
+        return step.state, step.change, step.impact, long_lists.pattern(words, [step.host])
 
-    shared = summaries.group(steps, kind_of)
-    for section in summaries.group(shared, lambda alike: frozenset(step.host for step in alike)):
+    shared = long_lists.group(steps, kind_of)
+    for section in long_lists.group(shared, lambda alike: frozenset(step.host for step in alike)):
         example = section[0][0].host
         heading = _names(step.host for step in section[0])
         is_same = all(

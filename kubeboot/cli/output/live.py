@@ -12,7 +12,7 @@ from rich.console import ConsoleOptions, RenderResult
 from rich.live import Live as RichLive
 from rich.text import Text
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.output import text
 from kubeboot.cli.output.plain import LineFormatter

@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from kubeboot import printable
-from kubeboot.cli.output import summaries, text
+from kubeboot.base import printable
+from kubeboot.cli.output import long_lists, text
 
 Data = Mapping[str, Any]
 
@@ -56,7 +56,9 @@ def _verdict(data: Data, *, has_failed: bool) -> str:
 
 
 def _outcomes(hosts: Iterable[Data]) -> Iterator[str]:
-    for first, *others in summaries.group(hosts, lambda host: (host["state"], host["message"], host["hint"])):
+    for first, *others in long_lists.group(
+        hosts, lambda host: (host["state"], host["message"], host["hint"])
+    ):
         outcome = ": ".join(filter(None, (text.HOST_STATES[first["state"]][0], first["message"])))
         yield f"{_names(host['host'] for host in (first, *others))}: {outcome}"
         yield from _hint(first)
@@ -102,7 +104,7 @@ def _on_machines(entry: Data) -> str:
 
 
 def _names(machines: Iterable[str]) -> str:
-    return summaries.summarize(text.format_hosts(machines)).replace(" (-v lists all)", "")
+    return long_lists.summarize(text.format_hosts(machines)).replace(" (-v lists all)", "")
 
 
 def _section(title: str, lines: Iterable[str], language: str = "text") -> str:

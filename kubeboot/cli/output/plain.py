@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli.console import Console, Terminal
 from kubeboot.cli.output import brief, large_fleets, text
 from kubeboot.cli.output.transfers import TransferTracker

@@ -6,14 +6,14 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli.console import Terminal
-from kubeboot.cli.output import summaries, text, upgrade_plan
+from kubeboot.cli.output import long_lists, text, upgrade_plan
 from kubeboot.cli.runtime import Runtime
 from kubeboot.engine.events import Decision, Emit, Event, Notice, StepFinished
-from kubeboot.fleet.up import flat_settings
-from kubeboot.fleet.up.summary import PlanResult
-from kubeboot.fleet.upgrade.preview import UpgradePlan
+from kubeboot.operations.up import flat_settings
+from kubeboot.operations.up.summary import PlanResult
+from kubeboot.operations.upgrade.preview import UpgradePlan
 
 
 class Summary:
@@ -52,7 +52,9 @@ class Summary:
                     "machines": [each.machine for each in alike],
                     "message": first.description,
                 }
-                for alike in summaries.group(result.disruptions, lambda each: (each.action, each.description))
+                for alike in long_lists.group(
+                    result.disruptions, lambda each: (each.action, each.description)
+                )
                 for first in alike[:1]
             ],
             "outages": _by_message((step.host, step.outage) for step in result.steps if step.outage),
@@ -85,19 +87,19 @@ def _describe(notice: Notice) -> str:
 
 
 def _by_message(pairs: Iterable[tuple[str, str]]) -> list[dict[str, Any]]:
-    groups = summaries.group(dict.fromkeys(pairs), lambda pair: pair[1])
+    groups = long_lists.group(dict.fromkeys(pairs), lambda pair: pair[1])
     return [{"machines": [name for name, _ in alike if name], "message": alike[0][1]} for alike in groups]
 
 
 def _changes(steps: Sequence[StepFinished]) -> Iterator[dict[str, Any]]:
     """Yield the machines whose steps differ only in names and addresses, with the steps of the first."""
-    by_machine = summaries.group(steps, lambda step: step.host)
+    by_machine = long_lists.group(steps, lambda step: step.host)
     lines = {own[0].host: [text.format_planned_step(step, Terminal()) for step in own] for own in by_machine}
 
     def pattern(name: str) -> tuple[str, ...]:
-        return tuple(sorted(summaries.pattern(" ".join(line.split()), [name]) for line in lines[name]))
+        return tuple(sorted(long_lists.pattern(" ".join(line.split()), [name]) for line in lines[name]))
 
-    for names in summaries.group(lines, pattern):
+    for names in long_lists.group(lines, pattern):
         yield {"machines": names, "steps": lines[names[0]]}
 
 

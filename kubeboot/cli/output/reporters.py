@@ -9,8 +9,8 @@ import logging
 import threading
 from collections.abc import Callable, Iterator
 
-from kubeboot import errors, printable, waiting
-from kubeboot.cli.output import summaries, text
+from kubeboot.base import errors, printable, waiting
+from kubeboot.cli.output import long_lists, text
 from kubeboot.cli.output.api import Reporter
 from kubeboot.cli.output.shared_warnings import WarningGrouper
 from kubeboot.cli.runtime import Runtime
@@ -45,11 +45,11 @@ class _WithShortLists:
 
     def show(self, event: Event) -> None:
         if isinstance(event, Notice):
-            event = dataclasses.replace(event, host=summaries.summarize(event.host))
+            event = dataclasses.replace(event, host=long_lists.summarize(event.host))
         if isinstance(event, StepFinished):
-            event = dataclasses.replace(event, outage=summaries.summarize(event.outage))
+            event = dataclasses.replace(event, outage=long_lists.summarize(event.outage))
         is_complete = isinstance(event, UndoneProtection)
-        self._reporter.show(event if is_complete else text.map_sentences(event, summaries.summarize))
+        self._reporter.show(event if is_complete else text.map_sentences(event, long_lists.summarize))
 
     def close(self) -> None:
         self._reporter.close()

@@ -8,15 +8,15 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from kubeboot import printable
+from kubeboot.base import printable
+from kubeboot.base.quoting import arg
 from kubeboot.cli.console import Terminal
-from kubeboot.cli.output import summaries
-from kubeboot.quoting import arg
+from kubeboot.cli.output import long_lists
 
 if TYPE_CHECKING:
-    from kubeboot.actions.options import InitResult, JoinResult, ResetResult, RunResult
-    from kubeboot.actions.status.status import CertificateStatus
+    from kubeboot.cluster.options import InitResult, JoinResult, ResetResult, RunResult
     from kubeboot.kube.objects.serving_requests import ServingRequest
+    from kubeboot.operations.status.status import CertificateStatus
     from kubeboot.preflight.model import Finding
 
 DEAD_ENDPOINT = "the control plane endpoint does not work yet; see the warning above"
@@ -216,7 +216,7 @@ def format_requests(requests: Iterable[ServingRequest], *, merges: bool = False)
     """Format a table of the kubelets without a serving certificate, or nothing if there are none."""
     rows: Sequence[Sequence[str]] = [(each.node, each.refusal or "waiting for approval") for each in requests]
     if merges:
-        rows = summaries.merge_rows(rows, lambda row: summaries.pattern(row[1], row[:1]), summaries.MANY)
+        rows = long_lists.merge_rows(rows, lambda row: long_lists.pattern(row[1], row[:1]), long_lists.MANY)
     return format_table(("KUBELET WITHOUT CERTIFICATE", "REASON"), rows) if rows else ""
 
 

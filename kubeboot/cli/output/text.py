@@ -6,7 +6,7 @@ import dataclasses
 import re
 from collections.abc import Callable, Iterable, Sequence
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli.console import Style, Terminal
 from kubeboot.engine.events import (
     Event,

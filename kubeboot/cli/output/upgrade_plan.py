@@ -7,10 +7,10 @@ import itertools
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from kubeboot import printable
+from kubeboot.base import printable
 from kubeboot.cli.output import results
 from kubeboot.fleet.runs.staged_run import Stage
-from kubeboot.fleet.upgrade.preview import UpgradePlan
+from kubeboot.operations.upgrade.preview import UpgradePlan
 
 
 def to_data(found: UpgradePlan) -> dict[str, Any]:

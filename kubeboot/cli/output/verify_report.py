@@ -8,16 +8,16 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 import kubeboot
-from kubeboot import printable
-from kubeboot.actions.doctor import symptoms
-from kubeboot.actions.verify.guesses import GUESSES
-from kubeboot.actions.verify.model import Check, Outcome, Report, Result
+from kubeboot.base import printable
+from kubeboot.base.errors import Symptom
 from kubeboot.cli.output import results, text
-from kubeboot.errors import Symptom
+from kubeboot.operations.doctor import symptoms
+from kubeboot.operations.verify.guesses import GUESSES
+from kubeboot.operations.verify.model import Check, Outcome, Report, Result
 from kubeboot.preflight.model import Finding
 
 if TYPE_CHECKING:
-    from kubeboot.actions.doctor.examination import Diagnosis
+    from kubeboot.operations.doctor.examination import Diagnosis
 
 _SHOWN = 5
 """The number of Nodes, and of failures of one check, that the text lists without -v."""

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import IO
 
 import kubeboot
-from kubeboot.tar_headers import CheckedHeader
+from kubeboot.base.tar_headers import CheckedHeader
 
 FORMAT = 1
 MANIFEST = "backup.json"

@@ -5,7 +5,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod, Volume
 from kubeboot.components.etcd import external_etcd, member_wait
@@ -16,7 +17,6 @@ from kubeboot.engine.step import Step, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.steps import files, waits
 

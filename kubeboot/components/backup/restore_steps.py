@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import IO, Literal
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.backup import archive
 from kubeboot.components.cluster import identity
 from kubeboot.components.etcd import separate_log

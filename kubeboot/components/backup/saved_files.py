@@ -7,7 +7,8 @@ import posixpath
 from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR, POOL_RECORD
 from kubeboot.components.backup.archive import MAX_FILE_BYTES, SavedFile
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane import signing_certificate
@@ -21,7 +22,6 @@ from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
-from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR, POOL_RECORD
 from kubeboot.pki import sealed
 from kubeboot.pki.profiles import AUTHORITIES
 from kubeboot.steps import files

@@ -10,8 +10,8 @@ import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import templating, yaml_text
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import templating, yaml_text
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane.control_plane_pods import READY, SCHEDULER
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes

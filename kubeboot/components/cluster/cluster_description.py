@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import KUBERNETES_DIR
 from kubeboot.components.cluster import settings_copy
 from kubeboot.components.control_plane.static_pod import RUNS
 from kubeboot.config.node import NodeSettings
@@ -10,7 +11,6 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects import cluster, configmaps
-from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.steps import files
 
 PATH = f"{KUBERNETES_DIR}/kubeboot-config.yaml"

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.credentials import admin_group
 from kubeboot.components.credentials.certificates import CA
 from kubeboot.components.kubelet import search_domains

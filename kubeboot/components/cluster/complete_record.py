@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 import json
 
-from kubeboot import malformed
+from kubeboot.base import malformed
 from kubeboot.components.cluster import cluster_description
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan

@@ -8,7 +8,7 @@ import signal
 from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
-from kubeboot import timeouts, unknown, waiting
+from kubeboot.base import timeouts, unknown, waiting
 from kubeboot.components.control_plane import static_pod
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values

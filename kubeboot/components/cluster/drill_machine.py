@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView

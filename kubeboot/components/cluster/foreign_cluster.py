@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.paths import KUBERNETES_DIR
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.kubelet import certificate, kubeconfig, kubelet_service
@@ -12,7 +13,6 @@ from kubeboot.engine import journal
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.cluster import NOT_KUBEBOOT
-from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.pki import inspect
 from kubeboot.steps.restarts import API_SERVER
 

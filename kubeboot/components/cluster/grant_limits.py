@@ -11,7 +11,8 @@ import functools
 import re
 from collections.abc import Iterable, Sequence
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.quoting import arg
 from kubeboot.config import security
 from kubeboot.config.security import PodSecurity
 from kubeboot.config.spec import ClusterSpec
@@ -25,7 +26,6 @@ from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.personal_access import Grant
 from kubeboot.kube.objects.pod_security import BASELINE, ENFORCE, RESTRICTED
 from kubeboot.kube.records import addon_records
-from kubeboot.quoting import arg
 from kubeboot.steps import objects
 
 _ADMINISTRATOR = "cluster-admin"

@@ -10,6 +10,7 @@ import dataclasses
 import uuid
 from collections.abc import Iterable
 
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.cluster import cluster_description, succession
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
@@ -18,7 +19,6 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects import cluster, configmaps
-from kubeboot.paths import PKI_DIR
 from kubeboot.steps import files, objects, restarts
 
 PATH = f"{journal.STATE_DIR}/cluster-id"

@@ -14,7 +14,7 @@ import uuid
 from collections.abc import Mapping
 from typing import Literal
 
-from kubeboot import malformed
+from kubeboot.base import malformed
 from kubeboot.host.api import HostTarget, HostView
 
 PATH = "/var/lib/kubeboot-cluster-state"

@@ -11,14 +11,14 @@ import signal
 from collections.abc import Callable, Sequence, Set
 from typing import Protocol
 
-from kubeboot import waiting
+from kubeboot.base import waiting
+from kubeboot.base.paths import KUBELET_PODS_DIR
 from kubeboot.components.control_plane.static_pod import RUNS
 from kubeboot.engine import journal
 from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostTarget, HostView
-from kubeboot.paths import KUBELET_PODS_DIR
 from kubeboot.steps import connections, files, restarts, units
 
 MANIFEST = restarts.API_SERVER

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import ClassVar
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import local_member
 from kubeboot.engine.step import Blocked, Drift, View

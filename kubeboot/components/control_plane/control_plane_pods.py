@@ -6,12 +6,13 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import errors, yaml_text
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import errors, yaml_text
+from kubeboot.base.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.components.cluster import default_rbac
 from kubeboot.components.control_plane import (
     availability,
-    serving_certificate,
+    controller_certificates,
     signing_certificate,
     static_pod,
 )
@@ -24,7 +25,6 @@ from kubeboot.engine.step import Impact, Part, Step, StepRef, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object, get_if_allowed
-from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import addresses, profiles
 from kubeboot.steps import files, pod_logs, restarts, waits
 from kubeboot.steps.restarts import INPUTS_ANNOTATION
@@ -68,7 +68,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
 _MANIFEST_STEPS: Mapping[str, type[EnsureStaticPod]] = {
     "kube-apiserver": EnsureStaticPod,
     "kube-controller-manager": signing_certificate.EnsureControllerManager,
-    "kube-scheduler": serving_certificate.EnsureServingPod,
+    "kube-scheduler": controller_certificates.EnsureServingPod,
 }
 
 

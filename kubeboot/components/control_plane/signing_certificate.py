@@ -9,14 +9,14 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
-from kubeboot.components.control_plane.serving_certificate import EnsureServingPod
+from kubeboot.base.paths import PKI_DIR
+from kubeboot.components.control_plane.controller_certificates import EnsureServingPod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.credentials.certificates import CERTIFICATE_MODE
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import authority_chain
 from kubeboot.steps import files
 

@@ -9,7 +9,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
-from kubeboot import templating, yaml_text
+from kubeboot.base import templating, yaml_text
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.config import own_address
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import Argument, ClusterSpec, Component, HostPathMount, Patch
@@ -18,7 +19,6 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import files, hidden_values
 from kubeboot.steps.restarts import INPUTS_ANNOTATION
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import yaml
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.cluster import cluster_description
-from kubeboot.components.control_plane import control_plane_pods, serving_certificate, static_pod
+from kubeboot.components.control_plane import control_plane_pods, controller_certificates, static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.config.node import NodeSettings
@@ -97,7 +97,7 @@ def find_edits(pod: StaticPod, host: HostView) -> Edits | None:
     previous = _previous_pod(pod, host)
     if _has_digest(previous, host, text):
         return None
-    pod, previous = (serving_certificate.as_in(current, each) for each in (pod, previous))
+    pod, previous = (controller_certificates.as_in(current, each) for each in (pod, previous))
     try:
         new, old = (_compare(each, host, yaml_text.load_untrusted(text)) for each in (pod, previous))
     except (ValueError, KeyError, IndexError, TypeError, AttributeError):

@@ -9,7 +9,8 @@ import dataclasses
 import functools
 from collections.abc import Iterable, Sequence
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.paths import ADMIN_CONF, PKI_DIR
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.credentials import certificates
 from kubeboot.config.spec import ClusterSpec
@@ -20,7 +21,6 @@ from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap import administrators, rbac
-from kubeboot.paths import ADMIN_CONF, PKI_DIR
 from kubeboot.pki import build, inspect, kubeconfig, pem, profiles
 from kubeboot.steps import files, objects
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import dataclasses
 import datetime
 
-from kubeboot import clocks, errors, timeouts
+from kubeboot.base import clocks, errors, timeouts
+from kubeboot.base.quoting import arg
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Key, Secret, Values
 from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.pki import tokens
-from kubeboot.quoting import arg
 from kubeboot.steps import objects, pod_logs
 
 TOKEN: Key[Secret[bootstrap_tokens.StoredToken]] = Key("token")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import worker_names
 from kubeboot.config.node import NodeSettings

@@ -12,14 +12,14 @@ import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.paths import KUBERNETES_DIR, PKI_DIR
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import RestoreMode, Undo
 from kubeboot.engine.values import Key, Secret, Values
-from kubeboot.paths import KUBERNETES_DIR, PKI_DIR
 from kubeboot.pki import authority_chain, build, inspect, kubeconfig, pem, profiles
 from kubeboot.steps import files
 

@@ -6,7 +6,8 @@ import dataclasses
 import posixpath
 from collections.abc import Callable, Sequence
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.paths import KUBELET_PODS_DIR
 from kubeboot.components.credentials import admin_group, certificates
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
@@ -17,7 +18,6 @@ from kubeboot.engine.step import Check, Drift, Later, Ok, Part, Step, Target, Vi
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import administrators
-from kubeboot.paths import KUBELET_PODS_DIR
 from kubeboot.pki import addresses, build, inspect, kubeconfig, pem, profiles
 from kubeboot.pki.kubeconfig import Kubeconfig
 from kubeboot.steps import files, restarts

@@ -9,14 +9,14 @@ import posixpath
 from collections.abc import Iterator, Sequence
 from typing import Literal
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.credentials import certificate_timer, certificates
 from kubeboot.components.kubelet import certificate as kubelet_certificate
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Secret, Values
 from kubeboot.host.api import HostView
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, inspect, kubeconfig, pem, profiles
 from kubeboot.steps import files
 

@@ -7,7 +7,9 @@ import functools
 import secrets
 from collections.abc import Mapping, Sequence
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
+from kubeboot.base.paths import PKI_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.components.credentials import certificates
 from kubeboot.components.credentials.certificates import PairFiles, can_read
 from kubeboot.components.etcd import local_member
@@ -17,9 +19,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Key, Secret, Values
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, pem, profiles, sealed
-from kubeboot.quoting import arg
 from kubeboot.steps import files
 from kubeboot.steps.restarts import API_SERVER, has_api_server
 

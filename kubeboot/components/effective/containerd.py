@@ -8,7 +8,7 @@ import fnmatch
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import malformed
+from kubeboot.base import malformed
 from kubeboot.components.effective.services import read_service
 from kubeboot.config import command_line, containerd
 from kubeboot.host.api import CommandFailed, HostView

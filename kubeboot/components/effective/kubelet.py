@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any
 
-from kubeboot import malformed, templating, yaml_text
+from kubeboot.base import malformed, templating, yaml_text
 from kubeboot.components.effective.services import read_service
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import kubelet_config

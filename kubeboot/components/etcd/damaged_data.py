@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import datetime
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.etcd import etcd_machine, local_member, saved_snapshots
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.spec import Snapshots
 from kubeboot.engine import known_causes
 from kubeboot.host.api import HostView
-from kubeboot.quoting import arg
 
 
 def fix(host: HostView) -> str:

@@ -17,7 +17,9 @@ import functools
 import posixpath
 from collections.abc import Iterable, Sequence
 
-from kubeboot import errors, templating
+from kubeboot.base import errors, templating
+from kubeboot.base.paths import KUBERNETES_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.components.etcd import local_member, stored_members
 from kubeboot.components.etcd.local_member import SEPARATE_LOG
 from kubeboot.config.node import NodeSettings
@@ -26,8 +28,6 @@ from kubeboot.engine.undo import RemovePath, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.paths import KUBERNETES_DIR
-from kubeboot.quoting import arg
 from kubeboot.steps import files, units
 from kubeboot.steps.node_service import NodeService
 

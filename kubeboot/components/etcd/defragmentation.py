@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.config import cron
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec

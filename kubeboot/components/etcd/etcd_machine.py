@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from kubeboot import clocks, yaml_text
+from kubeboot.base import clocks, yaml_text
+from kubeboot.base.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.components.cluster import settings_copy
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.credentials import certificates, shared_certs
@@ -13,7 +14,6 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import PEER_PORT
-from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.pki import addresses, profiles
 from kubeboot.steps import files
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 
-from kubeboot import retries, unknown, yaml_text
+from kubeboot.base import retries, unknown, yaml_text
 from kubeboot.components.control_plane.api_server_pause import Replaced
 from kubeboot.components.etcd import live_database, local_member
 from kubeboot.components.etcd.learner import own_member

@@ -7,7 +7,8 @@ import datetime
 import posixpath
 from collections.abc import Mapping
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import RUNS, Volume
 from kubeboot.components.etcd import client_certificate, local_member
@@ -17,7 +18,6 @@ from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step,
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, sealed
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files as file_steps

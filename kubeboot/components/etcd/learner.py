@@ -7,7 +7,8 @@ import dataclasses
 import functools
 from collections.abc import Iterable
 
-from kubeboot import errors, read_only, unknown, waiting
+from kubeboot.base import errors, read_only, unknown, waiting
+from kubeboot.base.quoting import arg
 from kubeboot.components.etcd import local_member, member_damage, set_aside, stored_members
 from kubeboot.components.etcd.member_damage import Damage
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
@@ -19,7 +20,6 @@ from kubeboot.kube.etcd import etcd_api
 from kubeboot.kube.etcd.etcd_api import Etcd, EtcdView, Member, retry_until_applied
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import addresses
-from kubeboot.quoting import arg
 from kubeboot.steps import pod_logs
 
 MEMBERS: Key[tuple[Member, ...]] = Key("etcd/members")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import BinaryIO, TypeVar
 
-from kubeboot import read_only
+from kubeboot.base import read_only
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.open_file import BLOCK, open_file

@@ -12,7 +12,8 @@ import functools
 from collections.abc import Callable
 from typing import TypeVar
 
-from kubeboot import unknown, waiting
+from kubeboot.base import unknown, waiting
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.control_plane.api_server_pause import static_pod_pids
 from kubeboot.components.etcd import local_member
 from kubeboot.host.api import HostView
@@ -20,7 +21,6 @@ from kubeboot.kube.clients.api import ApiTimeout
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, Member
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, MemberClient
 from kubeboot.kube.etcd.etcd_log import Ids
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses
 
 T = TypeVar("T")

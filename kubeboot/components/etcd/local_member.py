@@ -9,7 +9,8 @@ import re
 from collections.abc import Mapping
 from typing import Literal
 
-from kubeboot import malformed, yaml_text
+from kubeboot.base import malformed, yaml_text
+from kubeboot.base.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.components.control_plane import static_pod
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
@@ -19,7 +20,6 @@ from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.etcd import etcd_log
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
 from kubeboot.kube.objects.machine_identity import MachineIdentity
-from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.pki import addresses
 from kubeboot.steps.restarts import read_api_server
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 
-from kubeboot import clocks, templating
+from kubeboot.base import clocks, templating
 from kubeboot.components.control_plane.api_server_pause import EndStaticPods
 from kubeboot.components.control_plane.static_pod import RUNS, with_new_inputs
 from kubeboot.components.credentials import certificates

@@ -13,7 +13,7 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.etcd.learner import quorum_read_problem
 from kubeboot.config import memory

@@ -12,7 +12,7 @@ import posixpath
 import signal
 from collections.abc import Callable, Container, Sequence
 
-from kubeboot import errors, unknown, waiting
+from kubeboot.base import errors, unknown, waiting
 from kubeboot.components.etcd import local_member, repair_stage, separate_log
 from kubeboot.components.etcd.data import waiting_manifest
 from kubeboot.components.etcd.local_member import (

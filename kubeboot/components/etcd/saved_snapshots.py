@@ -8,13 +8,13 @@ import posixpath
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from kubeboot.base.paths import PKI_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.etcd import etcd_machine, local_member, own_snapshots
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.undo import RemovePath, Undo
 from kubeboot.host.api import HostView
-from kubeboot.paths import PKI_DIR
-from kubeboot.quoting import arg
 
 UNFINISHED = ".unfinished.db"
 """The suffix of a snapshot's file name until the snapshot has been verified."""

@@ -12,7 +12,8 @@ from collections.abc import Iterable, Sequence
 from typing import cast
 from urllib.parse import urlsplit
 
-from kubeboot import templating
+from kubeboot.base import templating
+from kubeboot.base.quoting import arg
 from kubeboot.components.backup import archive, key_copy, restore_steps, saved_files
 from kubeboot.components.etcd import own_snapshots
 from kubeboot.components.etcd.saved_snapshots import UNFINISHED
@@ -29,7 +30,6 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
-from kubeboot.quoting import arg
 from kubeboot.steps import files, units
 from kubeboot.steps.node_service import NodeService
 from kubeboot.steps.restarts import INPUTS_ANNOTATION

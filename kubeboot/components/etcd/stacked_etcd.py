@@ -5,8 +5,9 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.control_plane import availability, static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod, Volume
 from kubeboot.components.etcd import data, local_member, set_aside
@@ -19,7 +20,6 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
 from kubeboot.migrations import manifests
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import read_only
+from kubeboot.base import read_only
 from kubeboot.components.etcd import live_database, live_member, local_member
 from kubeboot.components.etcd.live_member import Answer
 from kubeboot.host import batch_reads

@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Sequence
 from typing import ClassVar
 
-from kubeboot import errors, waiting
+from kubeboot.base import errors, waiting
 from kubeboot.components.etcd import own_snapshots
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.components.etcd.stacked_etcd import CERTIFICATES

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.etcd import etcd_version, local_member, upgrade_snapshot
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View

@@ -1,4 +1,4 @@
-"""The step that withdraws access in restored data again. `actions/protections/revocations.py` finds what."""
+"""The step that withdraws access in restored data again. `cluster/protections/revocations.py` finds what."""
 
 from __future__ import annotations
 

@@ -14,7 +14,9 @@ import posixpath
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from kubeboot import clocks, errors
+from kubeboot.base import clocks, errors
+from kubeboot.base.paths import KUBELET_PKI_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.components.credentials import certificates
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -23,9 +25,7 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import object_status
-from kubeboot.paths import KUBELET_PKI_DIR
 from kubeboot.pki import build, inspect, pem, profiles
-from kubeboot.quoting import arg
 from kubeboot.steps import files
 from kubeboot.steps.restarts import KUBELET_UNIT
 from kubeboot.steps.units import undo_unit

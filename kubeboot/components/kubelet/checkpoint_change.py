@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any, ClassVar
 
-from kubeboot import malformed, yaml_text
 from kubeboot.artifacts.api import Catalog, Source
+from kubeboot.base import malformed, yaml_text
 from kubeboot.components.effective import kubelet as effective
 from kubeboot.components.kubelet import checkpoints, kubelet_service, search_domains
 from kubeboot.components.node import drain

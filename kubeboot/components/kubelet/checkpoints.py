@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from kubeboot.base.paths import KUBELET_DIR
 from kubeboot.host.api import HostTarget, HostView
-from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import restarts
 
 CPU = f"{KUBELET_DIR}/cpu_manager_state"

@@ -6,11 +6,11 @@ import ipaddress
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot.base.paths import MANIFEST_DIR, PKI_DIR
 from kubeboot.components.network import coredns, kube_proxy
 from kubeboot.config import component_schema, derived, pool_marks, security, syntax
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.paths import MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import addresses
 
 LOCAL_LB = ("kubeboot.io/local-lb", "static")

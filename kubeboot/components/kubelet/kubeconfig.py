@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
+from kubeboot.base.paths import KUBERNETES_DIR
 from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import certificate
 from kubeboot.config import endpoint
@@ -13,7 +14,6 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
-from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.pki import kubeconfig, profiles
 from kubeboot.pki.kubeconfig import Kubeconfig
 from kubeboot.steps import files

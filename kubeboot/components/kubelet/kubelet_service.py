@@ -10,8 +10,9 @@ import dataclasses
 import re
 from collections.abc import Mapping
 
-from kubeboot import templating, yaml_text
 from kubeboot.artifacts.api import Catalog, Source
+from kubeboot.base import templating, yaml_text
+from kubeboot.base.paths import KUBELET_DIR, MANIFEST_DIR
 from kubeboot.components.kubelet import checkpoints, graceful_shutdown, pull_records, version_change
 from kubeboot.components.kubelet.config import (
     can_ask_for_certificate,
@@ -28,7 +29,6 @@ from kubeboot.engine.step import Blocked, Check, ConfiguredUnit, Drift, Ok, Step
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Unit
-from kubeboot.paths import KUBELET_DIR, MANIFEST_DIR
 from kubeboot.steps import artifacts, files, restarts, units
 
 CONFIG = f"{KUBELET_DIR}/config.yaml"

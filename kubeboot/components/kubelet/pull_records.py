@@ -9,15 +9,15 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator, Sequence
 
-from kubeboot import malformed
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import malformed
+from kubeboot.base.paths import KUBELET_DIR
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Check, Drift, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.names import shortened
-from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import kubelet_restart
 
 PULLING = f"{KUBELET_DIR}/image_manager/pulling"

@@ -11,7 +11,8 @@ import dataclasses
 import re
 from collections.abc import Collection, Mapping, Sequence
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import KUBELET_DIR
 from kubeboot.components.effective import kubelet as effective
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.node import FILTERED_RESOLV_CONF, NodeSettings
@@ -20,7 +21,6 @@ from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, Undecid
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import files, units
 
 STEP_ID = "kubelet/search-domains"

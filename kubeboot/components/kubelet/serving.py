@@ -12,7 +12,7 @@ import ssl
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.components.kubelet.certificate import SERVER_LINK
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values

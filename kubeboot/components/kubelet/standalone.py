@@ -8,13 +8,13 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from kubeboot import templating, yaml_text
 from kubeboot.artifacts.api import Catalog, Source
+from kubeboot.base import templating, yaml_text
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Step, StepRef
 from kubeboot.host.api import HostView
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import artifacts, units
 from kubeboot.steps import files as file_steps
 

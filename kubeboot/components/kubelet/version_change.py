@@ -5,7 +5,8 @@ from __future__ import annotations
 import dataclasses
 from typing import ClassVar
 
-from kubeboot import unknown
+from kubeboot.base import unknown
+from kubeboot.base.quoting import arg
 from kubeboot.components.node import placement
 from kubeboot.config import versions
 from kubeboot.engine.plan import Plan
@@ -13,7 +14,6 @@ from kubeboot.engine.step import Blocked, Drift, Impact, View
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.cluster import kubelet_version
-from kubeboot.quoting import arg
 from kubeboot.steps import objects, restarts, waits
 
 

@@ -8,8 +8,9 @@ import re
 import signal
 from collections.abc import Container, Iterable, Sequence
 
-from kubeboot import templating, waiting
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import templating, waiting
+from kubeboot.base.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, Probe, StaticPod, Volume
 from kubeboot.components.load_balancer import haproxy_machine
@@ -25,7 +26,6 @@ from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.migrations import former_wording
-from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.pki.profiles import SERVER_NAME

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kubeboot import templating
+from kubeboot.base import templating
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.kubelet import config
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import endpoint
@@ -18,7 +19,6 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.steps import objects
 

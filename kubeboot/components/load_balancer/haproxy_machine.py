@@ -8,7 +8,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.paths import KUBERNETES_DIR
 from kubeboot.components.credentials import certificates
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -17,7 +18,6 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView
-from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.pki import addresses, kubeconfig, profiles, tokens
 from kubeboot.steps import files, objects
 

@@ -13,7 +13,8 @@ import dataclasses
 import functools
 from typing import ClassVar
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
@@ -21,7 +22,6 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer, container_log
 from kubeboot.kube.clients.api import ApiAccessDenied, NoApiServer
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import containers, pod_logs, restarts, waits
 
 START = "load-balancer/stand-in"

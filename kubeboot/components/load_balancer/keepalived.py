@@ -5,8 +5,9 @@ from __future__ import annotations
 import ipaddress
 import re
 
-from kubeboot import templating
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import templating
+from kubeboot.base.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, PodReader, StaticPod, Volume
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import endpoint
@@ -14,7 +15,6 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.host.api import HostView
-from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files, waits

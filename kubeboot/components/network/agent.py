@@ -6,9 +6,9 @@ import abc
 from collections.abc import Mapping
 from typing import ClassVar
 
+from kubeboot.base.quoting import arg
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiView
-from kubeboot.quoting import arg
 
 
 class Agent(abc.ABC):

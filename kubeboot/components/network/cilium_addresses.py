@@ -6,7 +6,7 @@ import ipaddress
 import re
 import signal
 
-from kubeboot import waiting
+from kubeboot.base import waiting
 from kubeboot.components.network import cilium_agent, pod_network
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Mapping
 
-from kubeboot import malformed
+from kubeboot.base import malformed
 from kubeboot.components.network.agent import Agent
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiView

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import unknown
+from kubeboot.base import unknown
 from kubeboot.config import addons, cilium, cilium_notes, derived
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.config.versions import numbers

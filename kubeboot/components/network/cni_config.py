@@ -11,7 +11,7 @@ import json
 import posixpath
 from typing import Any
 
-from kubeboot import malformed, templating
+from kubeboot.base import malformed, templating
 from kubeboot.config import containerd, cri
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.edits.guard import COPIES_DIR

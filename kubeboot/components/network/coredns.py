@@ -6,7 +6,7 @@ import dataclasses
 import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
 
-from kubeboot import errors, templating, timeouts
+from kubeboot.base import errors, templating, timeouts
 from kubeboot.config import addons
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec

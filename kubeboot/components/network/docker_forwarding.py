@@ -5,7 +5,7 @@ Docker sets the policy of the chain FORWARD to DROP, which flannel's own table c
 
 from __future__ import annotations
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.network import providers
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec

@@ -11,7 +11,7 @@ import fnmatch
 import hashlib
 from collections.abc import Iterable
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.network import providers
 from kubeboot.components.network.interface import Packets

@@ -9,7 +9,8 @@ import posixpath
 import signal
 from collections.abc import Mapping, Sequence
 
-from kubeboot import templating, timeouts, unknown, waiting
+from kubeboot.base import templating, timeouts, unknown, waiting
+from kubeboot.base.paths import KUBERNETES_DIR
 from kubeboot.components.network import cni_config, flannel_backends, wireguard
 from kubeboot.components.network.cni_config import SUBNET_FILE
 from kubeboot.components.network.flannel_backends import Backend
@@ -23,7 +24,6 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import Process
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.kube.objects.cluster import pod_ranges
-from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.pki import addresses
 from kubeboot.steps import files, objects, restarts, waits
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.network import (
     cni_config,
     flannel,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot import unknown
-from kubeboot.components.network import flannel, flannel_backends, handover
+from kubeboot.base import unknown
+from kubeboot.components.network import backend_switch, flannel, flannel_backends
 from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.components.network.flannel_routes import FlannelCondition
 from kubeboot.config.node import NodeSettings
@@ -56,8 +56,8 @@ class DeleteLeftovers(DeleteFormerDevices):
     def apply(self, target: Target, values: Values) -> None:
         """Also restart flannel if WireGuard's IPv6 route has kept it from adding VXLAN's routes."""
         former = _devices(target.host, flannel_backends.other(self.backend))
-        if handover.NFT_TABLE in target.host.nft_tables():  # the restore has cut a switch short
-            handover.remove_rules(target.host)
+        if backend_switch.NFT_TABLE in target.host.nft_tables():  # the restore has cut a switch short
+            backend_switch.remove_rules(target.host)
         super().apply(target, values)
         for process in target.host.processes() if flannel_backends.WIREGUARD.ipv6.name in former else ():
             if process.name == flannel.PROGRAM:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kubeboot import templating, yaml_text
+from kubeboot.base import templating, yaml_text
 from kubeboot.components.network import flannel
 from kubeboot.config import derived, endpoint
 from kubeboot.config.node import NodeSettings

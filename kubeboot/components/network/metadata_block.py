@@ -11,7 +11,7 @@ import ipaddress
 import shlex
 from collections.abc import Mapping, Sequence
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.config.spec import METADATA_ADDRESSES, ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Part, Step, Target, View
 from kubeboot.engine.undo import RemoveDir, RemovePath, RestoreUnit, Undo

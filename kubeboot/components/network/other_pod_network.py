@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.network.interface import PodNetwork
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, NoApiServer, Object
 from kubeboot.kube.objects.names import shortened
-from kubeboot.quoting import arg
 from kubeboot.steps import waits
 
 INSTALL = "install your pod network now; Nodes then become Ready and CoreDNS starts"

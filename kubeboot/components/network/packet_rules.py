@@ -13,7 +13,7 @@ import dataclasses
 import functools
 from collections.abc import Mapping
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.network import (
     kube_proxy,
     network_policies,

@@ -9,7 +9,7 @@ import ipaddress
 import signal
 from collections.abc import Iterator
 
-from kubeboot import malformed
+from kubeboot.base import malformed
 from kubeboot.components.network import cni_config
 from kubeboot.components.network.cni_config import SUBNET_FILE
 from kubeboot.host.api import HostTarget, HostView

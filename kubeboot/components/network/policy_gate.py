@@ -13,7 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kubeboot import templating
+from kubeboot.base import templating
+from kubeboot.base.paths import KUBELET_CONF
 from kubeboot.components.network import cni_config, network_policies, policy_labels
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -22,7 +23,6 @@ from kubeboot.engine.undo import RemovePath, RemoveTree, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import distributions
 from kubeboot.host.api import HostView
-from kubeboot.paths import KUBELET_CONF
 from kubeboot.steps import files
 
 NAME = cni_config.GATE

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.network import flannel_backends, kube_proxy, providers, wireguard

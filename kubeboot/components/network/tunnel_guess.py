@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kubeboot import unknown
+from kubeboot.base import unknown
 from kubeboot.components.network import providers
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView

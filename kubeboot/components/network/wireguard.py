@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.network import flannel_backends
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec

@@ -6,11 +6,12 @@ import dataclasses
 import re
 import signal
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.components.load_balancer import keepalived
 from kubeboot.components.network import (
+    backend_switch,
     flannel_backends,
-    handover,
     packet_rules,
     policy_gate,
     policy_labels,
@@ -24,7 +25,6 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import CONTAINER_PREFIX, Container, IptablesTable
 from kubeboot.migrations.leftovers import FIRST_START_TABLE
-from kubeboot.quoting import arg
 from kubeboot.steps import files
 
 
@@ -122,7 +122,7 @@ def steps(
         EnsureStopped(
             id="sweep/packet-rules", title="Stop restoring packet rules", on=host, unit=packet_rules.UNIT
         ),
-        handover.RemoveRules(id="sweep/switch", title="Remove temporary routing rules", on=host),
+        backend_switch.RemoveRules(id="sweep/switch", title="Remove temporary routing rules", on=host),
         DeleteNftTables(
             id="sweep/nftables", title="Delete the pod network's nftables tables", on=host, names=tables
         ),

@@ -9,7 +9,8 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, cast
 
-from kubeboot import malformed, yaml_text
+from kubeboot.base import malformed, yaml_text
+from kubeboot.base.paths import KUBELET_DIR
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubelet_service
@@ -19,7 +20,6 @@ from kubeboot.config import containerd
 from kubeboot.engine.step import Blocked, Check, Ok, Step, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import pool_files, restarts
 from kubeboot.steps.files import EnsureFile
 

@@ -7,7 +7,7 @@ import fnmatch
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.kubelet import checkpoint_change, kubelet_service
 from kubeboot.components.node import pool_record, pool_undo

@@ -7,7 +7,8 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import ClassVar
 
-from kubeboot import errors, unknown, waiting
+from kubeboot.base import errors, unknown, waiting
+from kubeboot.base.quoting import arg
 from kubeboot.components.node import evictions, placement, unmanaged_pods
 from kubeboot.components.node.evictions import Evictions
 from kubeboot.components.workloads import replicas, shortfalls, wait
@@ -20,7 +21,6 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiError, ApiView, Object
 from kubeboot.kube.objects import selectors
 from kubeboot.kube.objects.names import list_names, shortened
-from kubeboot.quoting import arg
 
 BY_REMOVAL = "kubeboot.io/cordoned-by-removal"
 MARKED = "true"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kubeboot import retries, timeouts
+from kubeboot.base import retries, timeouts
 from kubeboot.components.node import placement
 from kubeboot.components.workloads.replicas import Replica
 from kubeboot.kube.clients.api import ApiView

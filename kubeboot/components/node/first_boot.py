@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import posixpath
 
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.network import metadata_block
 from kubeboot.engine.undo import RemoveDir, RemovePath, RemoveTree, RestoreUnit, Undo
 from kubeboot.host.api import HostView
-from kubeboot.paths import PKI_DIR
 
 UNIT = "kubeboot-first-boot.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"

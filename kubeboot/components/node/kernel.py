@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.network import kube_proxy
 from kubeboot.config import derived, endpoint
 from kubeboot.config.node import NodeSettings

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.node import server_clients
 from kubeboot.config import endpoint
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View

@@ -5,6 +5,8 @@ from __future__ import annotations
 import functools
 from collections.abc import Sequence
 
+from kubeboot.base.quoting import arg
+from kubeboot.base.unknown import Unknown
 from kubeboot.components.node import placement
 from kubeboot.components.node.presence import Presence
 from kubeboot.components.workloads.places import read_volume_terms
@@ -12,9 +14,7 @@ from kubeboot.engine.step import Blocked, Check, CheckOnly, Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects.names import shortened
-from kubeboot.quoting import arg
 from kubeboot.steps import objects
-from kubeboot.unknown import Unknown
 
 _NAME = "LocalVolumes"
 

@@ -12,7 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Literal
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import KUBELET_DIR, KUBERNETES_DIR, PKI_DIR
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import data, stacked_etcd
@@ -21,7 +22,6 @@ from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR, PKI_DIR
 from kubeboot.pki import profiles
 from kubeboot.steps.files import EnsureFile
 

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import unknown, waiting
+from kubeboot.base import unknown, waiting
 from kubeboot.components.kubelet import config
 from kubeboot.components.network import (
     coredns_resolver,

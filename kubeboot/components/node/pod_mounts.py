@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
+from kubeboot.base.paths import KUBELET_DIR
 from kubeboot.config import containerd
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import Mount
-from kubeboot.paths import KUBELET_DIR
 
 STEP, REASON = "sweep/mounts", "KB_UNMOUNT"
 NETNS = "/run/netns/cni-"

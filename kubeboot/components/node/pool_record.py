@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 
+from kubeboot.base.paths import POOL_RECORD
 from kubeboot.components.control_plane.static_pod import RUNS
 from kubeboot.config import pools, stored_pools
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, CheckOnly, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.paths import POOL_RECORD
 from kubeboot.steps import files
 
 STEP_ID = "pool/record"

@@ -6,7 +6,8 @@ import dataclasses
 import functools
 from collections.abc import Iterable, Iterator, Sequence
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.components.node import kernel, pool_undo
 from kubeboot.components.node.pool_undo import FILE, MODULE, SYSCTL, SYSCTL_FILE
 from kubeboot.config import sysctls
@@ -16,7 +17,6 @@ from kubeboot.engine.undo import RestoreSysctl, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed
-from kubeboot.quoting import arg
 from kubeboot.steps import packages
 from kubeboot.steps.files import EnsureFile
 from kubeboot.steps.kernel import EnsureModule, EnsureSysctl

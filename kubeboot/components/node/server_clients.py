@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from kubeboot import clocks, unknown
+from kubeboot.base import clocks, unknown
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet.config import LOCAL_LB
 from kubeboot.config import endpoint

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.workloads.replicas import Replica
 from kubeboot.engine.step import Blocked
 from kubeboot.kube.objects.names import shortened

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Set
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.paths import PKI_DIR
+from kubeboot.base.unknown import Unknown
 from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
 from kubeboot.components.network import metadata_block
 from kubeboot.components.network.metadata_block import UNIT_FILE, EnsureBlocked
@@ -19,11 +21,9 @@ from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Undecided, Vie
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import bootstrap_tokens, discovery
 from kubeboot.kube.clients.api import if_permitted
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import kubeconfig
 from kubeboot.pki.tokens import BootstrapToken
 from kubeboot.steps import objects
-from kubeboot.unknown import Unknown
 
 STEP_ID = "node/metadata"
 _TITLE = "Keep pods from the metadata service"

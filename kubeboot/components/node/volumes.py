@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Sequence
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.node import drain, placement
 from kubeboot.components.node.presence import responding_address
 from kubeboot.components.workloads import replicas
@@ -14,7 +15,6 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.names import shortened
-from kubeboot.quoting import arg
 
 OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "removed", "effect": "NoExecute"}
 """The taint for a machine that is down, so that its volumes can be attached to other machines at once."""

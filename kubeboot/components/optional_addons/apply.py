@@ -6,10 +6,11 @@ import dataclasses
 import re
 from collections.abc import Iterable, Iterator
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.components.optional_addons import controllers, gateway_kinds, manual_rollouts, unmanaged
+from kubeboot.components.optional_addons.controller_move import Handover
 from kubeboot.components.optional_addons.dependencies import Kind
-from kubeboot.components.optional_addons.handover import Handover
 from kubeboot.components.optional_addons.ownership import has_label
 from kubeboot.config import built_in_kinds
 from kubeboot.config.manifests import WORKLOADS
@@ -21,7 +22,6 @@ from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiView, Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.storage_classes import IS_DEFAULT, is_default
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
-from kubeboot.quoting import arg
 from kubeboot.steps.objects import ApiStep, EnsureObject
 
 _NOT_FOUND, _INVALID = 404, 422

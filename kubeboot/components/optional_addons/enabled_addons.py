@@ -9,8 +9,8 @@ import collections
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import errors
 from kubeboot.components.network import providers
 from kubeboot.components.optional_addons import (
     apply,
@@ -27,8 +27,8 @@ from kubeboot.components.optional_addons import (
     unmanaged,
 )
 from kubeboot.components.optional_addons.apply import EnsureWorkload, RequireApplicable
+from kubeboot.components.optional_addons.controller_move import RIGHTS, AwaitControllers, EndOldPods, Handover
 from kubeboot.components.optional_addons.dependencies import Kind, Predecessor
-from kubeboot.components.optional_addons.handover import RIGHTS, AwaitControllers, EndOldPods, Handover
 from kubeboot.components.optional_addons.health_check import AddonWorks
 from kubeboot.components.optional_addons.objects import load
 from kubeboot.components.optional_addons.ownership import Leftovers

@@ -6,9 +6,10 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.components.optional_addons import manual_rollouts, store_login
-from kubeboot.components.optional_addons.handover import has_substitute
+from kubeboot.components.optional_addons.controller_move import has_substitute
 from kubeboot.config.addons import HEALTH_SECONDS, Addon, Question
 from kubeboot.config.manifests import WORKLOADS
 from kubeboot.engine.step import View
@@ -16,7 +17,6 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.objects import object_status
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
-from kubeboot.quoting import arg
 from kubeboot.steps import waits
 
 

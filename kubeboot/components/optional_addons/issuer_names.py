@@ -11,12 +11,12 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
+from kubeboot.base.quoting import arg
 from kubeboot.engine.step import CLUSTER, Check, CheckOnly, Drift, Ok, Step, Target, Undecided, View, recast
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.addon_records import ObjectKey
-from kubeboot.quoting import arg
 from kubeboot.steps.objects import ApiStep, EnsureObject
 
 ADDON, OPTION = "cert-manager", "names"

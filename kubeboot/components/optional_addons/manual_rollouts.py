@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from kubeboot.base.quoting import arg
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.selectors import label_selector
 from kubeboot.kube.records.addon_records import ObjectKey
-from kubeboot.quoting import arg
 
 
 def is_paused(workload: Object) -> bool:

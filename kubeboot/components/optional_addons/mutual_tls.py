@@ -9,7 +9,7 @@ import base64
 import datetime
 from collections.abc import Iterable, Iterator
 
-from kubeboot import clocks, yaml_text
+from kubeboot.base import clocks, yaml_text
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Object

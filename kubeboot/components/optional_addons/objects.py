@@ -7,7 +7,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import errors, templating
+from kubeboot.base import errors, templating
+from kubeboot.base.quoting import arg
 from kubeboot.components.network import providers
 from kubeboot.components.optional_addons import controllers, issuer_names
 from kubeboot.config import (
@@ -24,7 +25,6 @@ from kubeboot.config.manifests import WORKLOADS, require_object, require_storabl
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.records.addon_records import LABEL
-from kubeboot.quoting import arg
 
 
 def template_values(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> dict[str, Any]:

@@ -9,9 +9,9 @@ import dataclasses
 from collections.abc import Collection, Iterable, Iterator
 from typing import ClassVar
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.optional_addons import ownership
-from kubeboot.components.optional_addons.handover import RIGHTS, Handover
+from kubeboot.components.optional_addons.controller_move import RIGHTS, Handover
 from kubeboot.components.optional_addons.ownership import CLAIM, CRD, Leftovers
 from kubeboot.config import addons, built_in_kinds
 from kubeboot.config.addons import ENABLED

@@ -10,7 +10,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
 from kubeboot.config import addons
 from kubeboot.config.addon_stores import STORES
 from kubeboot.engine.step import Check, Drift, Ok, Target, View

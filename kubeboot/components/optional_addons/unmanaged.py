@@ -10,6 +10,7 @@ import dataclasses
 from collections.abc import Iterable
 from typing import ClassVar
 
+from kubeboot.base.quoting import arg
 from kubeboot.config.addons import MANAGED, Addon, removal_hint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Blocked, Check, CheckOnly, Drift, Ok, Step, StepRef, Target, View
@@ -17,7 +18,6 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import Record
-from kubeboot.quoting import arg
 from kubeboot.steps import waits
 from kubeboot.steps.objects import ApiStep, check_api
 

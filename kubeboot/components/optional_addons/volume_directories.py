@@ -11,6 +11,8 @@ import fnmatch
 import posixpath
 from collections.abc import Iterator
 
+from kubeboot.base.quoting import arg
+from kubeboot.base.unknown import Unknown
 from kubeboot.config import addons
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -19,10 +21,8 @@ from kubeboot.engine.values import Values
 from kubeboot.host.model import Stat
 from kubeboot.kube.clients.api import Object, if_permitted
 from kubeboot.kube.objects.names import shortened
-from kubeboot.quoting import arg
 from kubeboot.steps import files
 from kubeboot.steps.objects import ApiStep
-from kubeboot.unknown import Unknown
 
 _ADDON = "local-path"
 _MODE = 0o700

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
 from kubeboot.components.other_software import packages
 from kubeboot.components.other_software.claims import Claim, UndoList
 from kubeboot.components.runtime.containerd import BINARIES, UNIT_FILE

@@ -12,7 +12,8 @@ import secrets
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kubeboot import clocks, errors, yaml_text
+from kubeboot.base import clocks, errors, yaml_text
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.control_plane import signing_certificate
 from kubeboot.components.control_plane.static_pod import PodReader
 from kubeboot.components.credentials import certificates, shared_certs
@@ -25,7 +26,6 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.records.rotation_record import Rotation
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import authority_chain, build, inspect, pem, profiles, tokens
 from kubeboot.steps import files
 

@@ -6,6 +6,7 @@ import base64
 import dataclasses
 from collections.abc import Iterator
 
+from kubeboot.base.paths import KUBELET_PODS_DIR
 from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.components.node import drain
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
@@ -13,7 +14,6 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.names import full_name
-from kubeboot.paths import KUBELET_PODS_DIR
 from kubeboot.pki import tokens
 from kubeboot.steps import restarts
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, templating, user_files
 from kubeboot.artifacts import mirrors, registry
 from kubeboot.artifacts.api import Catalog, Image, Source
+from kubeboot.base import errors, templating, user_files
+from kubeboot.base.paths import KUBELET_DIR
+from kubeboot.base.templating import toml_string
 from kubeboot.components.cluster import addons
 from kubeboot.components.network import network_policies
 from kubeboot.components.runtime.external_runtime import service as external_service
@@ -23,10 +25,8 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.migrations.artifacts import LATER_IMAGES
-from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import artifacts, units
 from kubeboot.steps import files as file_steps
-from kubeboot.templating import toml_string
 
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 SHUTDOWN = "/etc/systemd/system/cri-containerd-.scope.d/10-kubeboot.conf"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import posixpath
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Source
+from kubeboot.base import yaml_text
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine import journal
 from kubeboot.engine.edits import detect

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import containerd
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo

@@ -10,14 +10,14 @@ import dataclasses
 import math
 from collections.abc import Callable, Iterator
 
-from kubeboot import waiting
+from kubeboot.base import waiting
+from kubeboot.base.quoting import arg
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.selectors import label_selector
-from kubeboot.quoting import arg
 from kubeboot.steps import waits
 from kubeboot.steps.objects import ApiStep
 

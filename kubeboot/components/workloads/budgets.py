@@ -5,10 +5,10 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Sequence
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.workloads.replicas import Replica, Workload
 from kubeboot.components.workloads.shares import Obstacle
 from kubeboot.components.workloads.view import Budget
-from kubeboot.quoting import arg
 
 
 @dataclasses.dataclass(frozen=True)

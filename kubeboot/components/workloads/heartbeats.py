@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot import clocks, timeouts, waiting
+from kubeboot.base import clocks, timeouts, waiting
 from kubeboot.kube.clients.api import Object
 
 _DURATION = 40

@@ -9,7 +9,7 @@ import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import timeouts, waiting
+from kubeboot.base import timeouts, waiting
 from kubeboot.components.cluster import addons
 from kubeboot.components.workloads import expectations, replicas
 from kubeboot.components.workloads.attendance import Attendance

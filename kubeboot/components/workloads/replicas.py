@@ -7,14 +7,14 @@ import functools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.quoting import arg
 from kubeboot.components.node import placement
 from kubeboot.components.node.placement import Constraints
 from kubeboot.components.workloads import pauses
 from kubeboot.config import built_in_kinds
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects import object_status
-from kubeboot.quoting import arg
 
 MIRROR = "kubernetes.io/config.mirror"
 TERMINATING, UNSCHEDULABLE = "Terminating", "Unschedulable"

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
+from kubeboot.base.quoting import arg
 from kubeboot.components.workloads.replicas import UNSCHEDULABLE, Members, Replica
 from kubeboot.components.workloads.shares import Obstacle, Standing
 from kubeboot.kube.objects import member_names
-from kubeboot.quoting import arg
 
 
 def find_obstacle(

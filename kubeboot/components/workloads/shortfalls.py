@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
 from kubeboot.components.node.placement import SKIP_WAIT
 from kubeboot.components.workloads.replicas import Replica
 from kubeboot.components.workloads.shares import Standing

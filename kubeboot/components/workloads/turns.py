@@ -8,7 +8,7 @@ import itertools
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.components.workloads import batches, replicas, returns
 from kubeboot.components.workloads.batches import Load
 from kubeboot.components.workloads.health import DOUBTFUL, STEADY

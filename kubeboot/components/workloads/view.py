@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple, TypeVar
 
-from kubeboot import errors, read_only, retries, unknown, waiting
+from kubeboot.base import errors, read_only, retries, unknown, waiting
 from kubeboot.components.node import placement
 from kubeboot.components.node.placement import NodeState
 from kubeboot.components.workloads import heartbeats, places, replicas

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from kubeboot import errors, timeouts, waiting
+from kubeboot.base import errors, timeouts, waiting
 from kubeboot.components.workloads import shortfalls
 from kubeboot.components.workloads.ledger import Ledger
 from kubeboot.components.workloads.shares import Standing

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import cri, derived, layers, phases, syntax
 from kubeboot.config.layers import ConfiguredSecret, Layer, RunSettings
 from kubeboot.config.problems import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
 from kubeboot.config.derived import value_at
 from kubeboot.config.patches import json_patch, strategic
 from kubeboot.config.spec import ClusterSpec, Patch

@@ -6,12 +6,12 @@ import dataclasses
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
+from kubeboot.base.paths import KUBELET_DIR, KUBERNETES_DIR
 from kubeboot.config import component_schema, etcd_flags, own_address, syntax
 from kubeboot.config.component_schema import Schema
 from kubeboot.config.problems import FieldPath, Problem, Suggestion, did_you_mean
 from kubeboot.config.rules import feature_gates
 from kubeboot.config.spec import Argument, ClusterSpec, HostPathMount
-from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR
 
 PATH_TYPES = (
     "", "DirectoryOrCreate", "Directory", "FileOrCreate", "File", "Socket", "CharDevice", "BlockDevice",

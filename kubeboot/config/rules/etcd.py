@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from urllib.parse import urlsplit
 
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.config import syntax
 from kubeboot.config.problems import FieldPath, Problem
 from kubeboot.config.spec import ClusterSpec, Etcd, Snapshots
-from kubeboot.paths import PKI_DIR
 
 _AT: FieldPath = ("etcd", "external")
 _FILES = (("caFile", "ca_file"), ("certFile", "cert_file"), ("keyFile", "key_file"))

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 from urllib.parse import urlsplit
 
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.config import component_schema, derived, security, syntax, yaml_document
 from kubeboot.config.problems import FieldPath, Problem
 from kubeboot.config.rules import audit_policy, field_types
 from kubeboot.config.rules.kubelet_and_proxy import find_unusable_values
 from kubeboot.config.spec import AuditLog, ClusterSpec, tuples_to_lists
-from kubeboot.paths import PKI_DIR
 
 _POLICY = ("audit.k8s.io/v1", "Policy", "rules")
 _ADMISSION = ("apiserver.config.k8s.io/v1", "AdmissionConfiguration", "plugins")

@@ -6,7 +6,7 @@ import posixpath
 import re
 from collections.abc import Iterator
 
-from kubeboot import malformed
+from kubeboot.base import malformed
 from kubeboot.config import containerd, file_sources, reserved_paths
 from kubeboot.config.problems import FieldPath, Problem, quote_value
 from kubeboot.config.spec import ClusterSpec, MachineFile

@@ -6,12 +6,12 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+from kubeboot.base.paths import MANIFEST_DIR, PKI_DIR
 from kubeboot.config import component_schema, containerd, derived, node_cidrs, syntax, yaml_document
 from kubeboot.config.problems import FieldPath, Problem
 from kubeboot.config.rules import feature_gates, field_types, kube_proxy, kubelet
 from kubeboot.config.rules.settings import ComponentSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.paths import MANIFEST_DIR, PKI_DIR
 
 _KUBELET_HEAD = {"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}
 _PROXY_HEAD = {"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration"}

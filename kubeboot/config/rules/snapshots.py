@@ -6,10 +6,10 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from urllib.parse import urlsplit
 
+from kubeboot.base.paths import KUBELET_DIR, KUBERNETES_DIR
 from kubeboot.config import cron, syntax
 from kubeboot.config.problems import FieldPath, Problem
 from kubeboot.config.spec import ClusterSpec, ObjectStore, Snapshots
-from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR
 
 _SECTION: FieldPath = ("etcd", "snapshots")
 _S3: FieldPath = (*_SECTION, "s3")

@@ -11,10 +11,10 @@ from collections.abc import Callable
 
 from cryptography import x509
 
+from kubeboot.base.paths import KUBELET_PKI_DIR, KUBERNETES_DIR, PKI_DIR
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import FIELD_MANAGER, Object
-from kubeboot.paths import KUBELET_PKI_DIR, KUBERNETES_DIR, PKI_DIR
 
 _UNTRACKED = (
     "/run/*", "/var/log/*", f"{journal.STATE_DIR}/*", f"{KUBELET_PKI_DIR}/*", "/etc/cni/net.d/*",

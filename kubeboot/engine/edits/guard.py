@@ -9,7 +9,8 @@ import json
 from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from typing import cast
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.journal import DIR_MODE, STATE_DIR, Journal, Version
 from kubeboot.engine.step import Drift, Target
@@ -17,7 +18,6 @@ from kubeboot.host.api import HostTarget, HostView
 from kubeboot.kube.clients.api import Api, Object, describe_object
 from kubeboot.kube.objects import edited_fields
 from kubeboot.migrations import unrecorded_files
-from kubeboot.paths import MANIFEST_DIR
 
 COPIES_DIR = f"{STATE_DIR}/edits"
 MAX_COPIES = 5

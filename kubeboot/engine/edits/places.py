@@ -5,10 +5,10 @@ from __future__ import annotations
 import fnmatch
 import posixpath
 
+from kubeboot.base.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
+from kubeboot.base.quoting import arg
 from kubeboot.config import containerd, reserved_paths
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
-from kubeboot.quoting import arg
 
 _UNITS = "/etc/systemd/system"
 

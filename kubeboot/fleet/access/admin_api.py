@@ -5,17 +5,17 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 
-from kubeboot import errors
-from kubeboot.actions.machine import affiliation
-from kubeboot.actions.setup import existing_settings
+from kubeboot.base import errors
+from kubeboot.base.paths import ADMIN_CONF
+from kubeboot.base.unknown import Unknown
+from kubeboot.cluster.machine import affiliation
+from kubeboot.cluster.setup import existing_settings
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.clients import client, kubeconfig, readiness
 from kubeboot.kube.clients.client import Client
-from kubeboot.paths import ADMIN_CONF
-from kubeboot.unknown import Unknown
 
 
 @contextlib.contextmanager

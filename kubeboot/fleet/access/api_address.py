@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
-from kubeboot.actions.machine import endpoint_check
-from kubeboot.actions.setup import existing_settings
+from kubeboot.cluster.machine import endpoint_check
+from kubeboot.cluster.setup import existing_settings
 from kubeboot.config.spec import LoadBalancer
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.ssh.host import SshHost

@@ -12,9 +12,9 @@ import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 
-from kubeboot import errors
-from kubeboot.actions.machine import affiliation, named_cluster
-from kubeboot.actions.machine.named_cluster import Found, Named
+from kubeboot.base import errors
+from kubeboot.cluster.machine import affiliation, named_cluster
+from kubeboot.cluster.machine.named_cluster import Found, Named
 from kubeboot.fleet.access.connect import GRACE, Connector, map_all
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.login import LoginPrompter

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
-from kubeboot import bugs, clocks, errors, read_only, retries
+from kubeboot.base import bugs, clocks, errors, read_only, retries
 from kubeboot.config.node import Role
 from kubeboot.engine.events import CONNECTING, Emit, HostStage
 from kubeboot.fleet.access import discovered

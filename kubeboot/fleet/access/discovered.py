@@ -12,8 +12,10 @@ import functools
 import io
 from collections.abc import Mapping
 
-from kubeboot import errors
-from kubeboot.actions.machine import affiliation, membership
+from kubeboot.base import errors
+from kubeboot.base.paths import KUBERNETES_DIR, PKI_DIR
+from kubeboot.base.quoting import arg
+from kubeboot.cluster.machine import affiliation, membership
 from kubeboot.config.node import NODE_ROLES, Role
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.fleet.access.connected import ConnectedMachine
@@ -26,9 +28,7 @@ from kubeboot.inventory.model import Machine
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import member_names, own_node
-from kubeboot.paths import KUBERNETES_DIR, PKI_DIR
 from kubeboot.pki import inspect, pem, possession
-from kubeboot.quoting import arg
 
 _PROXY_CLIENT = "CN=front-proxy-client"
 _WITHOUT_ROOT = f"cat {PKI_DIR}/ca.crt || test -d {KUBERNETES_DIR} || test -d {STATE_DIR}"

@@ -12,8 +12,8 @@ import threading
 from collections.abc import Iterable, Iterator
 from types import TracebackType
 
-from kubeboot import errors
-from kubeboot.actions.machine.run_plan import describe_lock_holder
+from kubeboot.base import errors
+from kubeboot.cluster.machine.run_plan import describe_lock_holder
 from kubeboot.engine import journal
 from kubeboot.fleet.access.connect import is_server, map_parallel
 from kubeboot.fleet.access.connected import ConnectedMachine

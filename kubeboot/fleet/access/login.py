@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
-from kubeboot import errors, system, timeouts
+from kubeboot.base import errors, system, timeouts
 from kubeboot.fleet.access import sudo_passwords
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.discovered import OnProbation

@@ -6,8 +6,8 @@ import dataclasses
 import ipaddress
 from collections.abc import Iterable
 
-from kubeboot import errors
-from kubeboot.actions.machine import affiliation, membership
+from kubeboot.base import errors
+from kubeboot.cluster.machine import affiliation, membership
 from kubeboot.config import syntax
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.fleet.access.connect import Connector

@@ -11,13 +11,16 @@ import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 
-from kubeboot import clocks, errors, read_only, retries, waiting
-from kubeboot.actions.machine import affiliation, cluster_access
-from kubeboot.actions.machine.run_plan import ClusterAccess
-from kubeboot.actions.setup import preflight
-from kubeboot.actions.state import advice, empty_etcd
-from kubeboot.actions.state.holding import Listed, Past
-from kubeboot.actions.state.verdict import State, Verdict
+from kubeboot.base import clocks, errors, read_only, retries, waiting
+from kubeboot.base.paths import PKI_DIR
+from kubeboot.base.quoting import arg
+from kubeboot.base.unknown import Unknown
+from kubeboot.cluster.machine import affiliation, cluster_access
+from kubeboot.cluster.machine.run_plan import ClusterAccess
+from kubeboot.cluster.setup import preflight
+from kubeboot.cluster.state import advice, empty_etcd
+from kubeboot.cluster.state.holding import Listed, Past
+from kubeboot.cluster.state.verdict import State, Verdict
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.fleet.access.connect import (
@@ -48,12 +51,9 @@ from kubeboot.kube.clients import readiness
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects import cluster, own_node
 from kubeboot.kube.objects.cluster import ClusterFacts
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, build, sealed
 from kubeboot.preflight.model import ClusterToJoin
-from kubeboot.quoting import arg
 from kubeboot.steps.restarts import API_SERVER
-from kubeboot.unknown import Unknown
 
 _SHORTEST_LIFE = datetime.timedelta(days=1)
 """The shortest lifetime of the client certificates that are used for the API server and etcd."""

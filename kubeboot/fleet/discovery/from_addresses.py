@@ -7,8 +7,8 @@ import socket
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-from kubeboot import errors
-from kubeboot.actions.setup import endpoint_network
+from kubeboot.base import errors
+from kubeboot.cluster.setup import endpoint_network
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec, HostEntry
 from kubeboot.fleet.access import api_address, connect, login

@@ -8,11 +8,12 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import errors
-from kubeboot.actions.machine import affiliation, cluster_access
-from kubeboot.actions.options import ADMIN_KUBECONFIGS
-from kubeboot.actions.setup import existing_settings
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import errors
+from kubeboot.base.paths import ADMIN_CONF
+from kubeboot.cluster.machine import affiliation, cluster_access
+from kubeboot.cluster.options import ADMIN_KUBECONFIGS
+from kubeboot.cluster.setup import existing_settings
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.config import included_files
 from kubeboot.config.spec import ClusterSpec
@@ -26,7 +27,6 @@ from kubeboot.inventory import ansible, host_keys
 from kubeboot.inventory.model import Access, Inventory, Machine, with_pools
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster, configmaps
-from kubeboot.paths import ADMIN_CONF
 
 _ADDRESS = re.compile(r"^(?:(?P<user>[^@]+)@)?(?P<host>\[[^]]+\]|[^:@]+)(?::(?P<port>\d+))?$")
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import threading
 
-from kubeboot import read_only, waiting
+from kubeboot.base import read_only, waiting
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.etcd.lease import LEASE
 from kubeboot.kube.objects import object_status

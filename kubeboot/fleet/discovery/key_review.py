@@ -7,10 +7,10 @@ import functools
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
-from kubeboot import errors, unknown
-from kubeboot.actions.state import key_advice, key_reading, verdict
-from kubeboot.actions.state.lost_keys import LostKeys
-from kubeboot.actions.state.verdict import Evidence
+from kubeboot.base import errors, unknown
+from kubeboot.cluster.state import key_advice, key_reading, verdict
+from kubeboot.cluster.state.lost_keys import LostKeys
+from kubeboot.cluster.state.verdict import Evidence
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 

@@ -6,7 +6,8 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import admin_api
@@ -18,7 +19,6 @@ from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.objects import cluster, member_names
 from kubeboot.kube.objects.names import shortened
-from kubeboot.quoting import arg
 
 
 def read_doubtful(found: Members, machines: Sequence[Machine], connector: Connector) -> dict[str, Facts]:

@@ -6,9 +6,9 @@ import dataclasses
 import functools
 from collections.abc import Mapping
 
-from kubeboot import errors
-from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.state import holding
+from kubeboot.base import errors
+from kubeboot.cluster.machine import cluster_access
+from kubeboot.cluster.state import holding
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
 from kubeboot.components.credentials import key_replacement, shared_certs

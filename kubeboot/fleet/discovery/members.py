@@ -11,8 +11,8 @@ import dataclasses
 import ipaddress
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import errors, unknown
-from kubeboot.actions.machine import cluster_access, endpoint_check
+from kubeboot.base import errors, unknown
+from kubeboot.cluster.machine import cluster_access, endpoint_check
 from kubeboot.components.etcd import local_member
 from kubeboot.config import endpoint
 from kubeboot.config.node import NODE_ROLES, Role

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.etcd.stored_members import read_stored_members
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState

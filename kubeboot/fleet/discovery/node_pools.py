@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot.actions.workloads.own_checks import POOLS_ANNOTATION
+from kubeboot.cluster.workloads.own_checks import POOLS_ANNOTATION
 from kubeboot.config.pools import IMPLICIT
 from kubeboot.fleet.discovery import members
 from kubeboot.kube.clients.api import ApiView, Object

@@ -9,8 +9,8 @@ import dataclasses
 from concurrent.futures import as_completed
 from urllib.parse import urlsplit
 
-from kubeboot import errors, unknown
-from kubeboot.actions.state import history, holding
+from kubeboot.base import errors, unknown
+from kubeboot.cluster.state import history, holding
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import cri

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from kubeboot.base.quoting import arg
 from kubeboot.config import endpoint, versions
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.other_clusters import STATIC_PODS
-from kubeboot.quoting import arg
 
 MAX_PROXY_SKEW = 3
 """How many minor versions kube-proxy may be behind the API servers, per the version skew policy."""

@@ -7,7 +7,7 @@ import dataclasses
 import ipaddress
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot.actions.machine import affiliation
+from kubeboot.cluster.machine import affiliation
 from kubeboot.components.kubelet.config import LOCAL_LB
 from kubeboot.config import endpoint
 from kubeboot.config.node import NODE_ROLES

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kubeboot import read_only
-from kubeboot.actions.setup import preflight
+from kubeboot.base import read_only
+from kubeboot.cluster.setup import preflight
 from kubeboot.fleet.discovery import record
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import errors
 from kubeboot.config import cri, stored_pools, syntax, workstation_paths
 from kubeboot.config.spec import NodeOptions, Placement, Taint
 from kubeboot.inventory import host_keys, model

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kubeboot.actions.machine import endpoint_check
+from kubeboot.cluster.machine import endpoint_check
 from kubeboot.components.etcd import local_member
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
+from kubeboot.base.quoting import arg
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import discovered
 from kubeboot.fleet.access.connect import Connector
@@ -11,7 +12,6 @@ from kubeboot.fleet.discovery import members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, NodeInfo
-from kubeboot.quoting import arg
 
 
 def verify(

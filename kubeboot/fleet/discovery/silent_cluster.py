@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from kubeboot import errors
-from kubeboot.actions.state.advice import RESTORE
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
+from kubeboot.cluster.state.advice import RESTORE
 from kubeboot.components.cluster import succession
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import etcd_machine
@@ -14,7 +15,6 @@ from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.objects.names import shortened
-from kubeboot.quoting import arg
 
 
 def require_no_paused_upgrade(

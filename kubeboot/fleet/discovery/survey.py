@@ -7,12 +7,12 @@ import functools
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors, retries, waiting
-from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.machine.run_plan import describe_lock_holder
-from kubeboot.actions.state import holding, lineage, verdict
-from kubeboot.actions.state.holding import ETCD, Holding, Listed, Past, Program
-from kubeboot.actions.state.verdict import Evidence, State, Unread, Verdict
+from kubeboot.base import errors, retries, waiting
+from kubeboot.cluster.machine import cluster_access
+from kubeboot.cluster.machine.run_plan import describe_lock_holder
+from kubeboot.cluster.state import current_data, holding, verdict
+from kubeboot.cluster.state.holding import ETCD, Holding, Listed, Past, Program
+from kubeboot.cluster.state.verdict import Evidence, State, Unread, Verdict
 from kubeboot.engine import journal
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector, ConnectResult, map_parallel
 from kubeboot.fleet.access.connected import ConnectedMachine
@@ -103,7 +103,7 @@ class Survey:
 
     def _with_leaders(self, found: dict[str, Holding]) -> dict[str, Holding]:
         """Ask the running members for their leaders, if there may be more than one cluster."""
-        if len([*lineage.divide([*found.values()])]) < 2:
+        if len([*current_data.divide([*found.values()])]) < 2:
             return found
         running = {name: each for name, each in found.items() if each.programs.get(ETCD) is Program.RUNNING}
         answers, _ = map_parallel(running, self._knows_leader)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import endpoint
 from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import threading
 
-from kubeboot.actions.setup import existing_settings
+from kubeboot.cluster.setup import existing_settings
 from kubeboot.components.cluster import complete_record
 from kubeboot.config import complete
 from kubeboot.config.complete import Comparison

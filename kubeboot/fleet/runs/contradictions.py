@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterator
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import endpoint, pools, syntax
 from kubeboot.config.problems import Problem
 from kubeboot.config.rules import node, pool_members

@@ -9,13 +9,13 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
-from kubeboot import errors, read_only, unknown
-from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import chosen_versions, sources
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.lock import Entry
 from kubeboot.artifacts.source import Places, Published, ReleaseSource
+from kubeboot.base import errors, read_only, unknown
+from kubeboot.cluster.machine import artifact_source
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice

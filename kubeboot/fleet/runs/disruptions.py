@@ -6,8 +6,8 @@ import contextlib
 import dataclasses
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import errors
-from kubeboot.actions.workloads.guard import WorkloadGuard
+from kubeboot.base import errors
+from kubeboot.cluster.workloads.guard import WorkloadGuard
 from kubeboot.components.workloads.turns import Turn
 from kubeboot.fleet.runs.batches import split_canaries
 from kubeboot.fleet.runs.pool_limits import PoolLimits

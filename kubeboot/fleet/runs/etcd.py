@@ -5,9 +5,9 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping
 
-from kubeboot import clocks, errors, retries, unknown
-from kubeboot.actions.etcd import dedicated
-from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.base import clocks, errors, retries, unknown
+from kubeboot.cluster.etcd import dedicated
+from kubeboot.cluster.machine.run_plan import ClusterAccess
 from kubeboot.components.etcd import client_certificate, etcd_machine, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec

@@ -9,9 +9,9 @@ import threading
 import time
 from collections.abc import Callable
 
-from kubeboot import errors, unknown
-from kubeboot.actions.machine.run_plan import dry_run_in_batches, publish_progress, without_frame
-from kubeboot.actions.workloads import pool_checks
+from kubeboot.base import errors, unknown
+from kubeboot.cluster.machine.run_plan import dry_run_in_batches, publish_progress, without_frame
+from kubeboot.cluster.workloads import pool_checks
 from kubeboot.engine import failpoints, journal
 from kubeboot.engine.events import (
     Emit,

@@ -9,10 +9,11 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from types import MappingProxyType
 
-from kubeboot import errors, retries, waiting
-from kubeboot.actions.machine import affiliation
-from kubeboot.actions.machine.run_plan import run_plan, without_frame
-from kubeboot.actions.state.verdict import Verdict
+from kubeboot.base import errors, retries, waiting
+from kubeboot.base.quoting import arg
+from kubeboot.cluster.machine import affiliation
+from kubeboot.cluster.machine.run_plan import run_plan, without_frame
+from kubeboot.cluster.state.verdict import Verdict
 from kubeboot.components.cluster import foreign_cluster, identity
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.network import other_pod_network
@@ -34,7 +35,6 @@ from kubeboot.kube.etcd.etcd_api import Etcd, EtcdRefused, Member
 from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.plans import pause
-from kubeboot.quoting import arg
 from kubeboot.steps import waits
 
 HEALTH_TIMEOUT = 180.0

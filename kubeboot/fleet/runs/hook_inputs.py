@@ -8,8 +8,8 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from kubeboot import errors, user_files
 from kubeboot.artifacts.cache import file_sha256
+from kubeboot.base import errors, user_files
 from kubeboot.config.spec import Hook
 
 _LEFT_OUT = frozenset({".git", "__pycache__"})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot import errors, printable
+from kubeboot.base import errors, printable
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Drift, View
 from kubeboot.engine.values import Values

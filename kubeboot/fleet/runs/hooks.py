@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, timeouts, user_files
+from kubeboot.base import errors, timeouts, user_files
 from kubeboot.config import yaml_mistakes
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.secret_settings import HIDDEN

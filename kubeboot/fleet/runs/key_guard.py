@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kubeboot.actions.state import advice, key_advice
-from kubeboot.actions.state.verdict import Verdict
+from kubeboot.cluster.state import advice, key_advice
+from kubeboot.cluster.state.verdict import Verdict
 from kubeboot.fleet.discovery.discover import Cluster
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot import errors, retries
-from kubeboot.actions.setup import preflight
+from kubeboot.base import errors, retries
+from kubeboot.cluster.setup import preflight
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.node import drain, unmanaged_pods
 from kubeboot.engine.events import CHECKING, HostFinished, HostStage

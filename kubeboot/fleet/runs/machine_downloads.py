@@ -9,10 +9,10 @@ import threading
 from collections import Counter
 from collections.abc import Callable
 
-from kubeboot import errors, retries, timeouts
 from kubeboot.artifacts import http
 from kubeboot.artifacts.lock import Entry
 from kubeboot.artifacts.source import Places, RemoteFile
+from kubeboot.base import errors, retries, timeouts
 from kubeboot.config import derived
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Notice

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot.actions.setup import packages, preflight
+from kubeboot.cluster.setup import packages, preflight
 from kubeboot.engine.events import INSTALLING_PACKAGES, PREFLIGHT, HostFinished, HostStage
 from kubeboot.fleet.discovery import owners_parts
 from kubeboot.fleet.discovery.discover import Cluster
@@ -88,7 +88,7 @@ def _find_problems(run: FleetRun, task: Task, cluster: Cluster | None) -> tuple[
     earlier = () if task.is_member else run.arrivals.add(task)
     with task.machine.keep_connected():
         findings = run.factory.run_preflight(task, cluster and with_joining_nodes(cluster, earlier))
-    # Only `up` needs the sources of files, and `fleet.up.missing_files` checks them for all machines at once.
+    # Only `up` needs the sources of files, and its `missing_files` checks them for all machines at once.
     findings = tuple(each for each in findings if each.name != NO_SOURCE)
     if "preflight" not in run.factory.skip:
         findings += check_new_machines(task, earlier, run.factory.ignored)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping
 
-from kubeboot import errors
-from kubeboot.actions.setup import existing_settings, moved_machine
+from kubeboot.base import errors
+from kubeboot.cluster.setup import existing_settings, moved_machine
 from kubeboot.components.etcd import joining_member
 from kubeboot.components.node.servers import without_others
 from kubeboot.config.spec import ClusterSpec

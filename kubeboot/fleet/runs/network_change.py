@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot.actions.setup import preflight
+from kubeboot.cluster.setup import preflight
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.config.spec import ClusterSpec

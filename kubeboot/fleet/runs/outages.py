@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.control_plane import availability
 from kubeboot.components.etcd import local_member
 from kubeboot.config import endpoint

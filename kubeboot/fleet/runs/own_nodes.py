@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from kubeboot import errors
-from kubeboot.actions.machine import affiliation
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
+from kubeboot.cluster.machine import affiliation
 from kubeboot.components.kubelet import certificate, kubeconfig
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import members
@@ -12,7 +13,6 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.objects import member_names
 from kubeboot.pki import inspect, possession
 from kubeboot.pki.kubeconfig import decode_or_none
-from kubeboot.quoting import arg
 
 
 def require_own(machine: ConnectedMachine, cluster: Cluster, *, has_own_name: bool) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kubeboot.actions.pod_traffic.check import TrafficCheck
+from kubeboot.cluster.pod_traffic.check import TrafficCheck
 from kubeboot.fleet.runs.run import FleetRun
 
 

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.engine.events import Emit, HostFinished, HostState, RunFinished, RunStarted, StepFinished
 from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.access import connect

@@ -8,11 +8,11 @@ import functools
 import time
 from collections.abc import Callable, Collection, Mapping
 
-from kubeboot import errors
-from kubeboot.actions.machine import endpoint_check
-from kubeboot.actions.state.verdict import Evidence, State, Verdict
-from kubeboot.actions.workloads.guard import WorkloadGuard
-from kubeboot.actions.workloads.pool_checks import HealthChecks, recorded_pools
+from kubeboot.base import errors
+from kubeboot.cluster.machine import endpoint_check
+from kubeboot.cluster.state.verdict import Evidence, State, Verdict
+from kubeboot.cluster.workloads.guard import WorkloadGuard
+from kubeboot.cluster.workloads.pool_checks import HealthChecks, recorded_pools
 from kubeboot.components.kubelet import checkpoint_change
 from kubeboot.components.kubelet.checkpoint_change import Handling
 from kubeboot.config import endpoint, pools

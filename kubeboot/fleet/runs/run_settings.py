@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot import errors
-from kubeboot.actions.cilium import rendering
-from kubeboot.actions.setup import existing_settings, kubelet_verification
+from kubeboot.base import errors
+from kubeboot.cluster.cilium import rendering
+from kubeboot.cluster.setup import existing_settings, kubelet_verification
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.node import servers
 from kubeboot.components.optional_addons import controllers

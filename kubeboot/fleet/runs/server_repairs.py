@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot import errors
-from kubeboot.actions.state import advice
-from kubeboot.actions.state.holding import ETCD, Program
-from kubeboot.actions.state.verdict import Verdict
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
+from kubeboot.cluster.state import advice
+from kubeboot.cluster.state.holding import ETCD, Program
+from kubeboot.cluster.state.verdict import Verdict
 from kubeboot.components.control_plane import api_server_pause, stuck_pods
 from kubeboot.components.etcd.learner import AddLearner
 from kubeboot.components.kubelet import version_change
@@ -16,7 +17,6 @@ from kubeboot.engine.plan import Plan
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.plans.pause import with_order
 from kubeboot.plans.upgrade import KUBELET
-from kubeboot.quoting import arg
 from kubeboot.steps.artifacts import EnsureBinary
 
 

@@ -12,9 +12,9 @@ import threading
 import time
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import errors, read_only, unknown
-from kubeboot.actions.machine.run_plan import ClusterAccess, interruptible
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import errors, read_only, unknown
+from kubeboot.cluster.machine.run_plan import ClusterAccess, interruptible
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.network import coredns
 from kubeboot.components.upgrade import upgrade_steps

@@ -5,11 +5,11 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot import errors, unknown
-from kubeboot.actions.machine import affiliation, stored_version
-from kubeboot.actions.setup import readable_passwords
-from kubeboot.actions.state import advice, key_advice
-from kubeboot.actions.state.verdict import State
+from kubeboot.base import errors, unknown
+from kubeboot.cluster.machine import affiliation, stored_version
+from kubeboot.cluster.setup import readable_passwords
+from kubeboot.cluster.state import advice, key_advice
+from kubeboot.cluster.state.verdict import State
 from kubeboot.components.cluster import identity
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit

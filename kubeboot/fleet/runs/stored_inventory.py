@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot.actions.machine import affiliation
+from kubeboot.cluster.machine import affiliation
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery import (

@@ -6,10 +6,11 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 
-from kubeboot.actions.etcd import dedicated
-from kubeboot.actions.machine import affiliation, cluster_access, membership
-from kubeboot.actions.machine.run_plan import ClusterAccess
-from kubeboot.actions.setup import endpoint_network, existing_settings, preflight
+from kubeboot.base.paths import ADMIN_CONF, SUPER_ADMIN_CONF
+from kubeboot.cluster.etcd import dedicated
+from kubeboot.cluster.machine import affiliation, cluster_access, membership
+from kubeboot.cluster.machine.run_plan import ClusterAccess
+from kubeboot.cluster.setup import endpoint_network, existing_settings, preflight
 from kubeboot.components.cluster import complete_record, identity
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import etcd_machine, local_member
@@ -29,7 +30,6 @@ from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.migrations import formats
 from kubeboot.migrations import steps as migrations
-from kubeboot.paths import ADMIN_CONF, SUPER_ADMIN_CONF
 from kubeboot.pki import addresses
 from kubeboot.plans import init as init_plan
 from kubeboot.plans import settings, up

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-from kubeboot.actions.machine import affiliation
+from kubeboot.cluster.machine import affiliation
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.config import endpoint
 from kubeboot.engine.events import Emit, Event, StepStarted

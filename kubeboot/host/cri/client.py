@@ -8,12 +8,12 @@ import posixpath
 import re
 from collections.abc import Callable, Iterable, Iterator
 
-from kubeboot import errors, waiting
+from kubeboot.base import errors, waiting
+from kubeboot.base.protobuf import Fields, Message, map_entries
 from kubeboot.config import cri
 from kubeboot.host.command import Query
 from kubeboot.host.cri import grpc
 from kubeboot.host.model import Container, Image, Process, RuntimeStatus, StandaloneContainer
-from kubeboot.protobuf import Fields, Message, map_entries
 
 _POD_LABEL = "io.kubernetes.pod.name"
 _SANDBOX_READY, _CONTAINER_RUNNING, _NODE_NAMESPACE, _CGROUPFS = 0, 1, 2, 1

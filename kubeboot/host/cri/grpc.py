@@ -10,11 +10,11 @@ import math
 import re
 import urllib.parse
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
+from kubeboot.base.protobuf import Fields, Message, encode
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import NOT_FOUND_STATUS, Query
 from kubeboot.host.commands import sh
-from kubeboot.protobuf import Fields, Message, encode
 
 UNKNOWN, UNIMPLEMENTED, UNAVAILABLE = 2, 12, 14
 """Status codes of gRPC."""

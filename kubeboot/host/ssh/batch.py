@@ -11,7 +11,7 @@ import contextlib
 import functools
 from typing import Any, TypeVar
 
-from kubeboot import read_only
+from kubeboot.base import read_only
 from kubeboot.host import batch_reads, repeats
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.command import Query, Result

@@ -23,7 +23,7 @@ from pathlib import Path
 
 import paramiko
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 Options = tuple[tuple[str, str], ...]
 """Names and values of ssh_config options."""

@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 import paramiko
 
-from kubeboot import timeouts, waiting
+from kubeboot.base import timeouts, waiting
 from kubeboot.host import repeats
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.command import Result

@@ -12,12 +12,12 @@ import posixpath
 import stat
 from collections.abc import Mapping
 
+from kubeboot.base.paths import KUBELET_DIR, KUBELET_PKI_DIR, KUBERNETES_DIR, PKI_DIR
 from kubeboot.config import containerd
 from kubeboot.host.command import Result
 from kubeboot.host.commands import ABSENT_STATUS, sh
 from kubeboot.host.shell import read
 from kubeboot.host.ssh import many
-from kubeboot.paths import KUBELET_DIR, KUBELET_PKI_DIR, KUBERNETES_DIR, PKI_DIR
 
 IDENTITY = (
     KUBERNETES_DIR,

@@ -6,7 +6,7 @@ import socket
 
 import paramiko
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.ssh import host_keys
 from kubeboot.host.ssh.hop import Hop, hops
 from kubeboot.host.ssh.identities import Refused

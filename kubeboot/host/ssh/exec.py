@@ -18,8 +18,9 @@ from typing import BinaryIO
 
 import paramiko
 
-from kubeboot import errors
-from kubeboot.answer_limits import TooLarge
+from kubeboot.base import errors
+from kubeboot.base.answer_limits import TooLarge
+from kubeboot.base.quoting import arg
 from kubeboot.host.command import Result, output_error, timeout_error
 from kubeboot.host.commands import sh
 from kubeboot.host.local import SEARCH_PATH
@@ -27,7 +28,6 @@ from kubeboot.host.shell import run
 from kubeboot.host.ssh import errors as ssh_errors
 from kubeboot.host.ssh.login import Login
 from kubeboot.host.ssh.transport import CONNECTION_ERRORS, ReconnectingTransport, close_after, close_channel
-from kubeboot.quoting import arg
 
 MAX_OUTPUT = 256 << 20
 """Bytes that a command with a deadline may print. The largest files that are read are programs."""

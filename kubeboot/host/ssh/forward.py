@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import paramiko
 
-from kubeboot import errors, waiting
+from kubeboot.base import errors, waiting
 from kubeboot.host import scripts
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.commands import ABSENT_STATUS

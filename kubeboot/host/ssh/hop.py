@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 
 import paramiko
 
-from kubeboot import read_only
+from kubeboot.base import read_only
 from kubeboot.host.ssh.client_config import Settings
 from kubeboot.host.ssh.host_keys import Verifier
 from kubeboot.host.ssh.identities import Identities

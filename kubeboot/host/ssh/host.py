@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import paramiko
 
-from kubeboot import read_only, timeouts
+from kubeboot.base import read_only, timeouts
 from kubeboot.host import (
     commands,
     containerd,

@@ -20,8 +20,8 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from paramiko.hostkeys import HostKeyEntry, InvalidHostKey
 
-from kubeboot import errors
-from kubeboot.quoting import arg
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 
 _FINGERPRINT = "SHA256:"
 _KRL = b"SSHKRL\n\0"

@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.ssh import client_config
 from kubeboot.host.ssh.client_config import Options, Settings, Source
 from kubeboot.host.ssh.hop import Hop

@@ -13,7 +13,7 @@ from typing import Protocol
 
 import paramiko
 
-from kubeboot import errors, timeouts, waiting
+from kubeboot.base import errors, timeouts, waiting
 from kubeboot.host.api import PRIORITY, ConnectionLost
 from kubeboot.host.ssh import exec
 from kubeboot.host.ssh import transport as ssh_transport

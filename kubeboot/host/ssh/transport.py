@@ -12,7 +12,7 @@ from typing import Any
 
 import paramiko
 
-from kubeboot import errors, retries, timeouts, waiting
+from kubeboot.base import errors, retries, timeouts, waiting
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.ssh import errors as ssh_errors
 from kubeboot.host.ssh import host_keys

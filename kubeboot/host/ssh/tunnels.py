@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 
 import paramiko
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.host.ssh.sessions import Pool
 from kubeboot.host.ssh.transport import CONNECTION_ERRORS, close_channel
 

@@ -9,13 +9,13 @@ import datetime
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import errors, waiting
+from kubeboot.base import errors, waiting
+from kubeboot.base.quoting import arg
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
 from kubeboot.kube.objects import configmaps
 from kubeboot.pki import kubeconfig, tokens
 from kubeboot.pki.tokens import BootstrapToken
-from kubeboot.quoting import arg
 
 USAGES = ("authentication", "signing")
 SIGNATURE_TIMEOUT = 30.0

@@ -13,7 +13,8 @@ import datetime
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 
-from kubeboot import errors, retries, timeouts, waiting
+from kubeboot.base import errors, retries, timeouts, waiting
+from kubeboot.base.quoting import arg
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import (
@@ -34,7 +35,6 @@ from kubeboot.kube.clients.http import (
 from kubeboot.kube.objects import configmaps
 from kubeboot.pki import kubeconfig, profiles, tokens
 from kubeboot.pki.tokens import BootstrapToken
-from kubeboot.quoting import arg
 
 CLUSTER_INFO_PATH = f"/api/v1/namespaces/{rbac.KUBE_PUBLIC}/configmaps/{configmaps.CLUSTER_INFO}"
 ANSWER_TIMEOUT = 2.0

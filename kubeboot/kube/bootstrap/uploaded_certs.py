@@ -6,7 +6,7 @@ import base64
 import datetime
 from collections.abc import Iterable, Mapping
 
-from kubeboot import clocks, errors
+from kubeboot.base import clocks, errors
 from kubeboot.kube.bootstrap import bootstrap_tokens, rbac
 from kubeboot.kube.clients.api import Api, ApiView, Object, get_if_allowed
 from kubeboot.pki import sealed, tokens

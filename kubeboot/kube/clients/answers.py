@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.kube.bootstrap.rbac import ADMINISTRATORS
 from kubeboot.kube.clients.api import (
     API_FAILS,

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar, overload
 
-from kubeboot import errors, unknown
+from kubeboot.base import errors, unknown
 
 T = TypeVar("T")
 

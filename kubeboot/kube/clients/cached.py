@@ -9,7 +9,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Any, TypeVar
 
-from kubeboot import retries
+from kubeboot.base import retries
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.kube.clients.api import ApiView, LazyApi, Object, whole

@@ -15,8 +15,8 @@ from contextlib import AbstractContextManager
 from typing import Any, TypeVar
 from urllib.parse import urlencode
 
-from kubeboot import errors, read_only, retries, timeouts, unknown
-from kubeboot.answer_limits import Lines
+from kubeboot.base import errors, read_only, retries, timeouts, unknown
+from kubeboot.base.answer_limits import Lines
 from kubeboot.kube.clients import http, kinds, kubeconfig, pod_exec, port_forward
 from kubeboot.kube.clients.answers import (
     NAMESPACE_TERMINATING,

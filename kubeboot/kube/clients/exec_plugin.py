@@ -15,10 +15,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
+from kubeboot.base.paths import KUBERNETES_DIR
 from kubeboot.kube.clients import http, plugin_policy
 from kubeboot.kube.clients.http import Credentials, Endpoint
-from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.pki.kubeconfig import ExecConfig
 
 _KIND = "ExecCredential"

@@ -19,9 +19,10 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from kubeboot import errors, outages, system, timeouts, tls
-from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
-from kubeboot.connections import TLS_CLOSED, dial
+from kubeboot.base import errors, outages, system, timeouts, tls
+from kubeboot.base.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
+from kubeboot.base.connections import TLS_CLOSED, dial
+from kubeboot.base.quoting import arg
 from kubeboot.kube.clients.api import (
     AnswerTooLarge,
     ApiConnectionError,
@@ -30,7 +31,6 @@ from kubeboot.kube.clients.api import (
     CertificateRequired,
 )
 from kubeboot.pki import addresses
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
     import httpcore2

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import httpcore2
 
-from kubeboot.http_backend import Backend
+from kubeboot.base.http_backend import Backend
 
 
 def new_pool(

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any
 
-from kubeboot import quoting
+from kubeboot.base import quoting
 from kubeboot.kube.clients.api import ApiError
 
 

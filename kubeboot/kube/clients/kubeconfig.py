@@ -8,7 +8,7 @@ import posixpath
 from collections.abc import Callable, Iterator, Mapping
 from urllib.parse import quote
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import syntax
 from kubeboot.kube.clients.exec_plugin import Plugin
 from kubeboot.kube.clients.http import Endpoint

@@ -9,7 +9,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot import user_files, yaml_text
+from kubeboot.base import user_files, yaml_text
 
 _API_VERSIONS = ("kubectl.config.k8s.io/v1beta1", "kubectl.config.k8s.io/v1alpha1")
 _MAX_BYTES = 1 << 20

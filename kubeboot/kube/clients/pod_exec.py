@@ -8,8 +8,8 @@ import functools
 from collections.abc import Sequence
 from urllib.parse import urlencode
 
-from kubeboot import errors
-from kubeboot.answer_limits import AnswerLimits
+from kubeboot.base import errors
+from kubeboot.base.answer_limits import AnswerLimits
 from kubeboot.kube.clients import http, kinds, websocket
 
 _STDOUT, _STDERR, _STATUS = 1, 2, 3

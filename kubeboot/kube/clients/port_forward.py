@@ -14,14 +14,14 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.kube.clients.answers import response_error
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView
 from kubeboot.kube.clients.http import Endpoint, Session, UpgradeRefused
 from kubeboot.kube.clients.kinds import PODS
 from kubeboot.kube.clients.websocket import CHUNK, Connection, headers
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
-from kubeboot.quoting import arg
 
 if TYPE_CHECKING:
     import httpcore2

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
-from kubeboot import retries, unknown
+from kubeboot.base import retries, unknown
 from kubeboot.kube.clients.api import ApiView
 
 A = TypeVar("A", bound=ApiView)

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from kubeboot import timeouts, waiting
+from kubeboot.base import timeouts, waiting
 from kubeboot.kube.clients.api import AnswerTooLarge, Changes, Collection, Object, WatchableApi
 
 T = TypeVar("T")

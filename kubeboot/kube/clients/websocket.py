@@ -6,7 +6,7 @@ import base64
 import os
 from collections.abc import Callable, Iterator
 
-from kubeboot import errors
+from kubeboot.base import errors
 
 CHUNK = 1 << 16
 _NORMAL_CLOSURE = 1000

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any, NoReturn, Protocol
 
-from kubeboot import errors, retries, waiting
+from kubeboot.base import errors, retries, waiting
 from kubeboot.kube.etcd import lease
 from kubeboot.pki import addresses
 

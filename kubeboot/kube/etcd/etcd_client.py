@@ -12,8 +12,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
-from kubeboot import clocks, errors, outages, read_only, retries, unknown
-from kubeboot.answer_limits import Lines, TooLarge
+from kubeboot.base import clocks, errors, outages, read_only, retries, unknown
+from kubeboot.base.answer_limits import Lines, TooLarge
+from kubeboot.base.yaml_text import to_base64
 from kubeboot.kube.clients import answers, http
 from kubeboot.kube.clients.api import ApiBusy, ApiTimeout, ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Session
@@ -30,7 +31,6 @@ from kubeboot.kube.etcd.etcd_api import (
 )
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.pki import build, pem, profiles
-from kubeboot.yaml_text import to_base64
 
 REQUEST_TIMEOUT = 5.0
 _STATUS = "/v3/maintenance/status"

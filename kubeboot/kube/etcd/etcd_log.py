@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from kubeboot import protobuf
+from kubeboot.base import protobuf
 
 HEAD = 512
 """The number of bytes of a log file that hold its first records."""

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, BinaryIO, NamedTuple, TypeVar
 
-from kubeboot import errors, protobuf, retries
+from kubeboot.base import errors, protobuf, retries
 from kubeboot.kube.etcd.etcd_api import Member
 
 T = TypeVar("T")

@@ -13,8 +13,8 @@ import statistics
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from kubeboot.base.yaml_text import to_base64
 from kubeboot.kube.etcd.etcd_api import range_end
-from kubeboot.yaml_text import to_base64
 
 Ask = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
 """Sends a request (a path and a body) to one member's JSON gateway and returns the response."""

@@ -13,7 +13,7 @@ import datetime
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from kubeboot import errors, unknown, waiting
+from kubeboot.base import errors, unknown, waiting
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import Api, ApiError, Object
 

@@ -11,11 +11,11 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
+from kubeboot.base.protobuf import field, repeated_field
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import NoApi, Object, whole
 from kubeboot.kube.etcd import stored_objects
 from kubeboot.pki import stored_secret
-from kubeboot.protobuf import field, repeated_field
 
 KEYS = re.compile(rf"/(minions/|(configmaps|secrets)/{KUBE_SYSTEM}/kubeboot-)")
 """Matches the etcd keys of these objects."""

@@ -10,13 +10,13 @@ import dataclasses
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot import clocks
+from kubeboot.base import clocks
+from kubeboot.base.protobuf import field, repeated_field, with_field
 from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.objects import configmaps, personal_access
 from kubeboot.kube.objects.personal_access import Holder
 from kubeboot.pki import kubeconfig, tokens
-from kubeboot.protobuf import field, repeated_field, with_field
 
 NODES = "minions/"
 NAMESPACE = f"namespaces/{KUBE_SYSTEM}"
@@ -29,7 +29,7 @@ PROTECTIONS = (
     "clusterrolebindings/", "rolebindings/", "clusterroles/", "roles/", "serviceaccounts/", "namespaces/",
     "networkpolicies/", "validatingadmissionpolicybindings/", "validatingwebhookconfigurations/",
 )  # fmt: skip
-"""The starts of the keys that `actions/protections` compares."""
+"""The starts of the keys that `cluster/protections` compares."""
 _PROTECTION_KEYS = re.compile(f"/({'|'.join(PROTECTIONS)})")
 TRUSTED_AUTHORITIES = "extension-apiserver-authentication"
 BINDING_KEYS = re.compile("/(cluster)?rolebindings/")

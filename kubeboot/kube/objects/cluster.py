@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import pydantic
 
-from kubeboot import clocks, errors, malformed, read_only, yaml_text
+from kubeboot.base import clocks, errors, malformed, read_only, yaml_text
 from kubeboot.config import stored_pools
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import administrators, rbac

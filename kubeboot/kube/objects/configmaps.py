@@ -6,13 +6,13 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.config import derived, own_address, versions
 from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.clients.api import FIELD_MANAGER, Api, Object
 from kubeboot.kube.objects.environment import without_values
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import kubeconfig
 
 KUBEADM = "kubeadm-config"

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kubeboot import errors
+from kubeboot.base import errors
+from kubeboot.base.quoting import arg
 from kubeboot.config.node import Role
-from kubeboot.quoting import arg
 
 NODE, ETCD, LOAD_BALANCER = "node", "etcd", "load-balancer"
 

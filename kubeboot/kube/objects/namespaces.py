@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.clients.kinds import api_path
 

@@ -6,7 +6,7 @@ import dataclasses
 import datetime
 from collections.abc import Collection
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.kube.clients.api import ApiView, Object
 
 SIGNER = "kubernetes.io/kubelet-serving"

@@ -18,7 +18,8 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
-from kubeboot import read_only, yaml_text
+from kubeboot.base import read_only, yaml_text
+from kubeboot.base.yaml_text import to_base64
 from kubeboot.config import built_in_kinds, url_credentials
 from kubeboot.config.addon_stores import RESTRICTED, STORES
 from kubeboot.config.addons import ENABLED, MANAGED, MANAGER, Addon
@@ -26,7 +27,6 @@ from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object, get_if_allowed
 from kubeboot.migrations import documents
-from kubeboot.yaml_text import to_base64
 
 LABEL = "kubeboot.io/addon"
 _PREFIX = "kubeboot-addon-"

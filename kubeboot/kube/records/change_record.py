@@ -9,7 +9,7 @@ import json
 import platform
 from typing import Any, ClassVar, Literal, Self
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects import configmaps

@@ -9,10 +9,10 @@ from __future__ import annotations
 import base64
 import json
 
-from kubeboot import errors, malformed
+from kubeboot.base import errors, malformed
+from kubeboot.base.yaml_text import to_base64
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api, ApiView
-from kubeboot.yaml_text import to_base64
 
 Paths = frozenset[tuple[str, ...]]
 

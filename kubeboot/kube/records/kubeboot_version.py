@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 
 import kubeboot
-from kubeboot import unknown
+from kubeboot.base import unknown
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects.configmaps import KUBEBOOT, annotate_settings

@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 from typing import ClassVar, Literal
 
+from kubeboot.base.quoting import arg
 from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord, describe_start
-from kubeboot.quoting import arg
 
 StageName = Literal["create", "trust", "sign", "distrust", "clean"]
 STAGES: tuple[StageName, ...] = ("create", "trust", "sign", "distrust", "clean")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import dataclasses
 from typing import ClassVar
 
+from kubeboot.base.quoting import arg
 from kubeboot.config import versions
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord, describe_start
-from kubeboot.quoting import arg
 
 
 @dataclasses.dataclass(frozen=True)

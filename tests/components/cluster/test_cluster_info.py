@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
 from kubeboot.config.spec import Argument, ClusterSpec
 from kubeboot.engine.plan import Plan, predecessors
 from kubeboot.engine.step import CLUSTER, Later

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.kubelet.kubeconfig import PATH as KUBELET_CONF
 from kubeboot.engine import journal

@@ -6,8 +6,8 @@ import dataclasses
 
 import pytest
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
+from kubeboot.base import yaml_text
 from kubeboot.components.cluster.default_rbac import RestoreDefaults
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.control_plane_pods import ApiServerReady

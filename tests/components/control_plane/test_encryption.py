@@ -7,8 +7,8 @@ import datetime
 
 import pytest
 
-from kubeboot import errors, yaml_text
-from kubeboot.actions.machine import cluster_access
+from kubeboot.base import errors, yaml_text
+from kubeboot.cluster.machine import cluster_access
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.config.spec import Argument, Component, Variable

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd

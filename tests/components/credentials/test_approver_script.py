@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.name import _ASN1Type as StringType
 from cryptography.x509.oid import AttributeOID, ExtendedKeyUsageOID, NameOID, ObjectIdentifier
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.credentials import certificate_approver
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec

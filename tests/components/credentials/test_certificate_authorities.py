@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.components.credentials import certificates
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Blocked, Ok, Step

@@ -10,7 +10,7 @@ from typing import Literal
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
 from kubeboot.config import spec as config_spec

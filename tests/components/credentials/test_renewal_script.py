@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.components.credentials import certificate_timer
 from kubeboot.pki import build, inspect, kubeconfig, pem, profiles
 

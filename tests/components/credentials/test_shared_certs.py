@@ -7,14 +7,14 @@ from collections.abc import Mapping
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.machine import cluster_access
+from kubeboot.base import errors
+from kubeboot.base.paths import PKI_DIR
+from kubeboot.cluster.machine import cluster_access
 from kubeboot.components.credentials import shared_certs
 from kubeboot.engine.step import Blocked, Ok, Target
 from kubeboot.engine.values import Secret, Values
 from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.clients.api import ApiAccessDenied, NoApi
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, pem, profiles, sealed
 from tests.fakes.api import FakeApi
 from tests.fakes.entries import File

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.kubelet import config
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.adopt.steps import adopted_machine
 from kubeboot.fleet.runs import worker_claims
 from kubeboot.inventory.model import Access, Inventory, Machine
 from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.operations.adopt.steps import adopted_machine
 from kubeboot.pki import build
 from tests.components.credentials import test_approver_script as approver
 from tests.variants import long

@@ -6,8 +6,8 @@ import dataclasses
 
 import pytest
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
+from kubeboot.base import yaml_text
 from kubeboot.components.etcd import data, joining_member, stacked_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Etcd

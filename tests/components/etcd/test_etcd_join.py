@@ -7,9 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import errors, yaml_text
-from kubeboot.actions.removal.remove_node import find_removed_node
 from kubeboot.artifacts.api import Catalog, Image
+from kubeboot.base import errors, yaml_text
 from kubeboot.components.etcd import joining_member, learner
 from kubeboot.components.node.leave import LeaveEtcd
 from kubeboot.config.node import NodeSettings
@@ -20,6 +19,7 @@ from kubeboot.host.model import Facts, Nic
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.operations.remove.remove_node import find_removed_node
 from tests.fakes import pauses
 from tests.fakes.api import FakeApi
 from tests.fakes.entries import Dir

@@ -8,12 +8,9 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import clocks, errors, yaml_text
-from kubeboot.actions.doctor.etcd_machine import is_etcd_machine
-from kubeboot.actions.etcd import dedicated
-from kubeboot.actions.etcd import member as etcd_member
-from kubeboot.actions.options import EtcdMachineResult
-from kubeboot.actions.removal import leave_cluster
+from kubeboot.base import clocks, errors, yaml_text
+from kubeboot.cluster.etcd import dedicated
+from kubeboot.cluster.options import EtcdMachineResult
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.kubelet import standalone
 from kubeboot.components.node.leave import LeaveEtcd
@@ -23,6 +20,9 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import Argument, ClusterSpec, Etcd
 from kubeboot.engine import plan as engine_plan
 from kubeboot.engine.plan import Plan
+from kubeboot.operations.doctor.etcd_machine import is_etcd_machine
+from kubeboot.operations.etcd import member as etcd_member
+from kubeboot.operations.remove import leave_cluster
 from kubeboot.pki import inspect, pem, profiles
 from kubeboot.plans import etcd_plans
 from tests.cli.actions import replaced

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.etcd import data, joining_member, learner, prefill
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.node import cleanup
@@ -18,7 +19,6 @@ from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Container, Unit
 from kubeboot.kube.clients.api import NoApi
-from kubeboot.paths import PKI_DIR
 from tests.fakes.etcd import member
 from tests.fakes.host import FakeHost
 from tests.fakes.world import said_ready

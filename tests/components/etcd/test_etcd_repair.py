@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, timeouts, yaml_text
+from kubeboot.base import errors, timeouts, yaml_text
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import data, local_member, repair, stacked_etcd

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.components.etcd.upgrade_snapshot import SaveData
 from kubeboot.engine.step import Blocked, Drift, Target

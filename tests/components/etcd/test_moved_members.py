@@ -8,6 +8,7 @@ import threading
 
 import pytest
 
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.etcd import local_member, moved_members, stacked_etcd
 from kubeboot.components.etcd.moved_members import INTERIM_PORT, TABLE, Translation
@@ -19,11 +20,10 @@ from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointCallback, Failpoi
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
 from kubeboot.engine.step import Target
-from kubeboot.fleet.up import moved_member_plans as plans
 from kubeboot.host.model import Process
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import Member
-from kubeboot.paths import PKI_DIR
+from kubeboot.operations.up import moved_member_plans as plans
 from kubeboot.pki import inspect, pem
 from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import pki_steps

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from kubeboot import templating
+from kubeboot.base import templating
 from tests.fakes import s3
 
 pytestmark = pytest.mark.needs("linux")

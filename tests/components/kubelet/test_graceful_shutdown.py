@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.kubelet import graceful_shutdown, kubelet_service
 from kubeboot.components.kubelet.graceful_shutdown import LOGIND_DROP_IN
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import View
 from kubeboot.kube.clients.api import NoApi
-from tests.actions.removal.test_reset import go, journalled
 from tests.fakes.host import FakeHost
 from tests.fakes.source import FakeSource
+from tests.operations.remove.test_reset import go, journalled
 
 pytestmark = pytest.mark.sim
 

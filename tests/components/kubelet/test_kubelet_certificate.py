@@ -6,6 +6,7 @@ import datetime
 
 import pytest
 
+from kubeboot.base.paths import KUBELET_PKI_DIR
 from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.kubelet.certificate import CURRENT_LINK, OWN_FILE
@@ -15,7 +16,6 @@ from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.kube.clients.api import NoApi
-from kubeboot.paths import KUBELET_PKI_DIR
 from kubeboot.pki import build, pem, profiles
 from tests.fakes.host import FakeHost
 from tests.fakes.pki import AT, authority, leaf

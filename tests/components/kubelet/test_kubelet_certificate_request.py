@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.kubelet.certificate import CURRENT_LINK, OWN_FILE
 from kubeboot.config.node import NodeSettings

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import yaml_text
-from kubeboot.actions.setup import kubelet_verification
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import PKI_DIR
+from kubeboot.cluster.setup import kubelet_verification
 from kubeboot.components.kubelet import config, kubelet_service, serving
 from kubeboot.components.kubelet.certificate import SERVER_LINK
 from kubeboot.config import derived, new_cluster
@@ -21,7 +22,6 @@ from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.objects.cluster import NodeInfo
-from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build
 from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import tls

@@ -7,7 +7,7 @@ import itertools
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, LoadBalancer

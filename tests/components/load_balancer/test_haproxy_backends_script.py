@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import templating
+from kubeboot.base import templating
 
 pytestmark = [pytest.mark.sim, pytest.mark.needs("linux")]
 

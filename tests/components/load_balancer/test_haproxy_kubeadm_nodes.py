@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
+from kubeboot.base import yaml_text
 from kubeboot.components.kubelet import config
 from kubeboot.components.load_balancer import haproxy, haproxy_kubeadm_nodes
 from kubeboot.components.node.node_registration import MarkNode

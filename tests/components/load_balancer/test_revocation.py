@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot.components.load_balancer.haproxy_machine import KUBECONFIG, TOKEN
-from tests.actions.protections.scene import Scene
+from tests.cluster.protections.scene import Scene
 from tests.fakes.datacentre.machine import read_kubeconfig
 from tests.fleet.test_members import join
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.components.network import coredns
 from kubeboot.engine import scheduler
 from kubeboot.engine.journal import Journal

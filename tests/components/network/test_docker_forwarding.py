@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.network.docker_forwarding import SCRIPT, UNIT
 from kubeboot.host.model import IptablesTable
 from tests.fakes.datacentre.centre import DataCentre

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from kubeboot import templating
+from kubeboot.base import templating
 
 pytestmark = pytest.mark.needs("linux")
 

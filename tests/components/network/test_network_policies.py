@@ -12,8 +12,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
-from kubeboot.actions.doctor import network
+from kubeboot.base import yaml_text
 from kubeboot.components.cluster import addons
 from kubeboot.components.network import network_policies, policy_labels
 from kubeboot.components.runtime import containerd
@@ -22,6 +21,7 @@ from kubeboot.config.spec import ClusterSpec, NetworkPolicies
 from kubeboot.engine.step import Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Container
+from kubeboot.operations.doctor import network
 from tests.fakes.addons import ADDONS, addon_objects
 from tests.fakes.api import FakeApi
 from tests.fakes.healthy_cluster import a_node, host_of, well

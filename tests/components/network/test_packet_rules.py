@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.network import packet_rules
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, NetworkPolicies

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import templating
 from kubeboot.artifacts import releases
+from kubeboot.base import templating
 from kubeboot.components.network import network_policies, packet_rules, policy_labels
 from kubeboot.config import versions
 from kubeboot.host.local import LocalView
-from tests.actions.protections.scene import Scene
+from tests.cluster.protections.scene import Scene
 from tests.components.network.test_restricted_ports_script import Namespace, arrives, eventually
 from tests.fakes.datacentre.centre import DataCentre
 

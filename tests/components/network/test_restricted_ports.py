@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from kubeboot import templating, yaml_text
+from kubeboot.base import templating, yaml_text
 from kubeboot.components.network import restricted_ports
 from kubeboot.components.network.restricted_ports import TABLE
 from kubeboot.config import existing_cluster, new_cluster

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import templating, yaml_text
+from kubeboot.base import templating, yaml_text
 from kubeboot.components.network import cni_config, firewall, flannel, wireguard
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.rules import all_rules

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.node.drain import Cordon, DeletePods, Drain
 from kubeboot.engine.execute import RunContext, execute_step
 from kubeboot.engine.journal import Journal

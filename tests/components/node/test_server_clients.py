@@ -15,8 +15,8 @@ from kubeboot.engine.step import Drift, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Process
 from kubeboot.kube.objects import cluster, configmaps
-from tests.actions.removal.test_reset_members import MINE, SECOND, api
 from tests.fakes.host import FakeHost
+from tests.operations.remove.test_reset_members import MINE, SECOND, api
 
 
 def ready(kind: str, name: str, seconds: int, address: str = "", **meta: object) -> dict[str, Any]:

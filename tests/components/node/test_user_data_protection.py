@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.network.metadata_block import SCRIPT, UNIT, UNIT_FILE
 from kubeboot.components.node import first_boot, user_data_copies
 from kubeboot.config.problems import ConfigProblems

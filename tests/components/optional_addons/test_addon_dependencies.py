@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from kubeboot import timeouts, yaml_text
 from kubeboot.artifacts.api import Catalog
+from kubeboot.base import timeouts, yaml_text
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.components.optional_addons.dependencies import Kind, defined_kinds
 from kubeboot.config.built_in_kinds import is_custom

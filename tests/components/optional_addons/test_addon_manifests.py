@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Catalog, Image
+from kubeboot.base import yaml_text
 from kubeboot.components.network import coredns, flannel
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, LoadBalancer, Networking

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from kubeboot.actions.addons import plans
 from kubeboot.components.optional_addons import ownership, removal
 from kubeboot.components.optional_addons.apply import RequireApplicable
 from kubeboot.config import addons
@@ -16,6 +15,7 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, Object
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import LABEL
+from kubeboot.operations.addons import plans
 from tests.components.optional_addons.test_optional_addons import own
 from tests.fakes.api import FakeApi, merge
 from tests.fakes.host import FakeHost

@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts.api import Catalog, Image
+from kubeboot.base import errors
 from kubeboot.components.network import coredns
 from kubeboot.config import addons
 from kubeboot.config.node import NodeSettings

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec

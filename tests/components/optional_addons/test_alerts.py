@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, Snapshots

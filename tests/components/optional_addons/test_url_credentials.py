@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from kubeboot import log
+from kubeboot.base import log
 from kubeboot.config import url_credentials
-from tests.actions.protections.scene import Scene
+from tests.cluster.protections.scene import Scene
 
 URL = "https://ops:hunter2@alerts.example.org"
 ENABLE = "addon enable victoria-metrics --no-wait -v --set storageClass=fast --set alertmanager="

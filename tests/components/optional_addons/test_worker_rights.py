@@ -14,13 +14,13 @@ from typing import Any
 import pytest
 
 import kubeboot
-from kubeboot import installation
-from kubeboot.actions.verify import objects as verify_objects
-from kubeboot.actions.verify.survey import Perl
+from kubeboot.base import installation
 from kubeboot.components.cluster import addons as own_pods
 from kubeboot.components.optional_addons import objects, protections
 from kubeboot.config import addons, existing_cluster
 from kubeboot.kube.bootstrap import rbac
+from kubeboot.operations.verify import objects as verify_objects
+from kubeboot.operations.verify.survey import Perl
 from tests.components.optional_addons import rights
 from tests.components.optional_addons.rights import CONTROL_PLANE, EVERYWHERE, READ, Right, rule
 from tests.fakes.api import FakeApi
@@ -166,7 +166,7 @@ def test_the_cases_cover_every_option_and_every_source_of_pods() -> None:
         "config/reference.py",  # It only shows the example of a patch.
         "components/cluster/grant_limits.py",  # Its pod is only a dry run.
         "static-pods/pod.yaml.j2",  # A static pod has no account.
-        "fleet/maintenance/container_check.py",  # It has kube-system/default, as haproxy does.
+        "operations/os/container_check.py",  # It has kube-system/default, as haproxy does.
     }
 
 

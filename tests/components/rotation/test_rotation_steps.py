@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.credentials import certificates, shared_certs
 from kubeboot.components.load_balancer import haproxy_machine
@@ -22,13 +23,12 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.undo import RestoreFile
 from kubeboot.engine.values import Secret, Values
-from kubeboot.fleet.rotate.plans import rotation as plans
-from kubeboot.fleet.rotate.plans import rotation_ca
 from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.rotation_record import Rotation
-from kubeboot.paths import PKI_DIR
+from kubeboot.operations.certs.rotate.plans import rotation as plans
+from kubeboot.operations.certs.rotate.plans import rotation_ca
 from kubeboot.pki import inspect, pem
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost

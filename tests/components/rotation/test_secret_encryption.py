@@ -10,7 +10,7 @@ from kubeboot.components.rotation import rotation_steps
 from kubeboot.config.spec import ApiServer, Argument, ClusterSpec
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target
 from kubeboot.engine.values import Values
-from kubeboot.fleet.rotate.plans import rotation as plans
+from kubeboot.operations.certs.rotate.plans import rotation as plans
 from kubeboot.pki import build
 from tests.fakes.api import FakeApi
 from tests.fakes.etcd import FakeEtcd

@@ -11,11 +11,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.doctor import drift
-from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.artifacts import docker_archive, oci
 from kubeboot.artifacts.api import Image
+from kubeboot.base import errors
+from kubeboot.cluster.machine.run_plan import ClusterAccess
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import node_config
 from kubeboot.components.node import cleanup
@@ -30,6 +29,7 @@ from kubeboot.engine.values import Values
 from kubeboot.fleet.discovery import record
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import RuntimeStatus
+from kubeboot.operations.doctor import drift
 from kubeboot.plans import node_settings
 from tests.every import every
 from tests.fakes.api import FakeApi

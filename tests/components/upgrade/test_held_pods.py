@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.engine.step import Drift, Ok
 from kubeboot.engine.values import Values

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
 from kubeboot.artifacts.api import Binary
+from kubeboot.base import yaml_text
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.control_plane.api_server_pause import (
     MANIFEST,

@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot.actions.charts import unknown_values
-from kubeboot.actions.cilium import rendering
 from kubeboot.artifacts import tools
+from kubeboot.cluster.charts import unknown_values
+from kubeboot.cluster.cilium import rendering
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons, cilium_notes, cilium_values, existing_cluster
 from kubeboot.config.spec import ClusterSpec

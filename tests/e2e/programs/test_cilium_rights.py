@@ -17,13 +17,13 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot import errors
-from kubeboot.actions.charts import helm
-from kubeboot.actions.charts.chart_objects import Release
-from kubeboot.actions.charts.chart_values import ValuesFile
-from kubeboot.actions.charts.other_addons import OtherAddons
-from kubeboot.actions.cilium import rendering
 from kubeboot.artifacts import tools
+from kubeboot.base import errors
+from kubeboot.cluster.charts import helm
+from kubeboot.cluster.charts.chart_objects import Release
+from kubeboot.cluster.charts.chart_values import ValuesFile
+from kubeboot.cluster.charts.other_addons import OtherAddons
+from kubeboot.cluster.cilium import rendering
 from kubeboot.components.network import cilium_rights
 from kubeboot.config import cilium_values, derived, existing_cluster
 from kubeboot.config.spec import ClusterSpec

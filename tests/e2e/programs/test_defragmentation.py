@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from lablib import build, lock
 
+from kubeboot.base.paths import PKI_DIR
 from kubeboot.components.etcd import defragmentation
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.paths import PKI_DIR
 from tests.e2e.support import bare
 from tests.e2e.support.harness import eventually
 

@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot import yaml_text
-from kubeboot.actions.cilium import rendering
 from kubeboot.artifacts import tools
+from kubeboot.base import yaml_text
+from kubeboot.cluster.cilium import rendering
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons, built_in_kinds
 from kubeboot.config.spec import ClusterSpec, Networking

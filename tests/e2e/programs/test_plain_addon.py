@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors, yaml_text
-from kubeboot.actions.addons import addon
+from kubeboot.base import errors, yaml_text
 from kubeboot.config import included_files
 from kubeboot.config.spec import AddonTemplates, ClusterSpec
 from kubeboot.kube.objects import configmaps
 from kubeboot.kube.records.addon_records import ObjectKey
+from kubeboot.operations.addons import addon
 from tests.e2e.support import bare
 from tests.fakes import manifests
 from tests.fakes.commands import quiet

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 from packagelib import wheels
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.pki import inspect
 from tests.cli.support import run
 from tests.e2e.support.interpreters import User, old_ansible, python

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.node import node_registration
 from kubeboot.engine.step import Drift, Ok, Target

@@ -18,7 +18,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot.paths import ADMIN_CONF
+from kubeboot.base.paths import ADMIN_CONF
 from tests.e2e.support.harness import Machine, eventually, repeatedly
 
 _CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from lablib import cache, lock
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.pki import build, pem, profiles

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import yaml_text
-from kubeboot.actions.charts.import_chart import Imported, ImportOptions, import_chart
+from kubeboot.base import yaml_text
+from kubeboot.cluster.charts.import_chart import Imported, ImportOptions, import_chart
 from tests.e2e.support import addons, component_programs
 from tests.e2e.support.harness import TOP, Machine
 

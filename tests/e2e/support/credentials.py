@@ -5,8 +5,7 @@ from __future__ import annotations
 import datetime
 import json
 
-from kubeboot import clocks
-from kubeboot.actions import renew_certificates
+from kubeboot.base import clocks
 from kubeboot.components.credentials import renewal
 from kubeboot.components.kubelet import certificate as kubelet_certificate
 from kubeboot.components.kubelet.serving import PORT
@@ -14,6 +13,7 @@ from kubeboot.engine.step import Target
 from kubeboot.engine.values import Secret, Values
 from kubeboot.kube.bootstrap import removed_nodes
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.operations.certs import renew_certificates
 from kubeboot.pki import build, pem, profiles
 from tests.e2e.support.harness import Lab, Machine, eventually
 from tests.e2e.support.kube import KUBECTL, apply, items, kubectl, nodes

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from kubeboot.actions.etcd import space
+from kubeboot.operations.etcd import space
 from kubeboot.pki import profiles
 from kubeboot.pki.build import KeyPair
 from tests.e2e.support import bare

@@ -15,7 +15,7 @@ from typing import Any
 
 import yaml
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.cluster import addons
 from kubeboot.config.spec import ClusterSpec
 from tests.bench import machines

@@ -12,7 +12,7 @@ from typing import Any
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.config.spec import API_VERSION
 from tests.e2e.support.harness import Machine, eventually
 from tests.e2e.support.kube import ADMIN

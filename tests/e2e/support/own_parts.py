@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from tests.bench import machines
 from tests.e2e.support import (
     adoption,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import subprocess
 
-from kubeboot.errors import KubebootError
+from kubeboot.base.errors import KubebootError
 from tests.e2e.support.harness import Lab, Machine, eventually
 
 _RENAME = """

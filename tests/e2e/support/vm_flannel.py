@@ -11,7 +11,7 @@ import json
 
 from lablib import build, lock
 
-from kubeboot import templating, yaml_text
+from kubeboot.base import templating, yaml_text
 from kubeboot.components.network import flannel, wireguard
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.kube.clients.api import Api

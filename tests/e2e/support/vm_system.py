@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 
-from kubeboot import errors
+from kubeboot.base import errors
 from tests.e2e.support.harness import Machine
 from tests.e2e.support.virtual import (
     PATIENCE,

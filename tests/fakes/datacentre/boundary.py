@@ -21,18 +21,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import kubeboot
-from kubeboot import log, user_files
-from kubeboot.actions.etcd import local as etcd_local
-from kubeboot.actions.workloads import health_check
 from kubeboot.artifacts import sources
+from kubeboot.base import log, user_files
+from kubeboot.cluster.etcd import local as etcd_local
+from kubeboot.cluster.workloads import health_check
 from kubeboot.components.kubelet import serving
 from kubeboot.fleet.access import login
-from kubeboot.fleet.up import down_checks
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.inventory import ansible
 from kubeboot.kube.clients import http, pod_exec
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.kube.objects import cluster
+from kubeboot.operations.remove import down_checks
 from kubeboot.pki import age
 from kubeboot.preflight import clock as clock_check
 from tests.fakes.datacentre import cilium_chart, clock, releases, threads, trust, watches

@@ -15,12 +15,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from kubeboot.actions.charts import chart_sources
-from kubeboot.actions.charts.helm import Chart, HelmFailed
 from kubeboot.artifacts import tools
+from kubeboot.base.yaml_text import to_base64
+from kubeboot.cluster.charts import chart_sources
+from kubeboot.cluster.charts.helm import Chart, HelmFailed
 from kubeboot.config.derived import value_at
 from kubeboot.pki import pem
-from kubeboot.yaml_text import to_base64
 
 if TYPE_CHECKING:
     from tests.fakes.datacentre.centre import DataCentre

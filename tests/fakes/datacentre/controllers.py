@@ -12,7 +12,7 @@ from typing import Any
 
 from cryptography import x509
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.pki import build, inspect, pem, profiles, tokens
 from tests.fakes.datacentre import addon_programs, cilium, containers, pod_probe, pods, scheduler
 from tests.fakes.datacentre.api_server import ApiServer

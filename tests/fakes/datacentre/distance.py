@@ -10,14 +10,13 @@ import contextlib
 import dataclasses
 import functools
 import inspect
-import posixpath
 import threading
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import read_only
+from kubeboot.base import installation
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.api import CommandFailed, HostView
@@ -66,8 +65,8 @@ class Trips:
 
 
 def _is_caller(code: Any) -> bool:
-    path = code.co_filename.removeprefix(posixpath.dirname(read_only.__file__))
-    return path.startswith(("/actions", "/fleet", "/comp", "/pre", "/steps", "/kube/o", "/kube/r", "/cli"))
+    path = code.co_filename.removeprefix(str(installation.PACKAGE))
+    return path.startswith(("/oper", "/cl", "/fleet", "/comp", "/pre", "/steps", "/kube/o", "/kube/r"))
 
 
 class _Lanes:

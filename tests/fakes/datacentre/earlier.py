@@ -19,10 +19,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.components.cluster import identity
 from kubeboot.host.model import Image, Unit
 from kubeboot.kube.objects.cluster import IDENTITY_ANNOTATION
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import managed_fields
 from tests.fakes.datacentre import controllers, etcd

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import kubeboot
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.fleet.access import login
 from kubeboot.host import command
 from kubeboot.host.api import CommandFailed, HostView

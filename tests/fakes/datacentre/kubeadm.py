@@ -11,11 +11,11 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import yaml_text
 from kubeboot.artifacts import releases
+from kubeboot.base import yaml_text
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.config import etcd_flags
 from kubeboot.kube.objects import configmaps
-from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps.objects import comparable
 from tests.fakes import kubeadm_site, managed_fields
 from tests.fakes.datacentre.centre import DataCentre

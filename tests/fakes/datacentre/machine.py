@@ -13,14 +13,14 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from kubeboot.base.paths import MANIFEST_DIR
 from kubeboot.components.kubelet import certificate, kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
-from kubeboot.components.network import docker_forwarding, handover
+from kubeboot.components.network import backend_switch, docker_forwarding
 from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.components.node import pool_undo
 from kubeboot.config import containerd
 from kubeboot.engine.journal import STATE_DIR
-from kubeboot.fleet.ipv6 import node_ranges
 from kubeboot.host.model import (
     Container,
     EtcdRestore,
@@ -34,7 +34,7 @@ from kubeboot.host.model import (
 )
 from kubeboot.host.pod_packets import PodProbe, PodReplies
 from kubeboot.kube.clients.http import Endpoint
-from kubeboot.paths import MANIFEST_DIR
+from kubeboot.operations.up.ipv6 import node_ranges
 from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import blackholes
 from tests.fakes.datacentre import cilium, pod_network, pod_probe
@@ -218,7 +218,7 @@ class Machine(FakeHost):
         self.files = {path: file for path, file in self.files.items() if not path.startswith("/run/")}
         self.link_table = {name: self.link_table[name] for name in ("lo", "eth0")}
         self.route_table, self.rule_table, self.tunnel_peers = [], [], {}
-        self.nft = [table for table in self.nft if table != handover.NFT_TABLE]
+        self.nft = [table for table in self.nft if table != backend_switch.NFT_TABLE]
         cilium.power_off(self)
         self.locks.clear()
 

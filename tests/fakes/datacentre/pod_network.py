@@ -9,7 +9,7 @@ import functools
 import ipaddress
 from typing import TYPE_CHECKING, Any
 
-from kubeboot import templating
+from kubeboot.base import templating
 from kubeboot.components.network import cni_config, flannel
 from kubeboot.components.network.flannel import BACKEND_TYPE
 from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD, Backend

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
-from kubeboot import errors, yaml_text
+from kubeboot.base import errors, yaml_text
 from kubeboot.components.load_balancer import haproxy, keepalived
 from kubeboot.kube.clients import kubeconfig
 from kubeboot.kube.clients.http import Endpoint, Response

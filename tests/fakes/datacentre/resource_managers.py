@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.kubelet.kubelet_service import CONFIG_DIR
 from tests.fakes.datacentre.programs import Crash
 

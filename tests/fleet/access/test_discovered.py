@@ -11,13 +11,14 @@ from pathlib import Path
 import paramiko
 import pytest
 
-from kubeboot import clocks
-from kubeboot.actions.machine.affiliation import KnownCluster
-from kubeboot.fleet.access import connect, ssh_and_cp
+from kubeboot.base import clocks
+from kubeboot.cluster.machine.affiliation import KnownCluster
+from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.discovered import Discovered, Trust, Unproven
 from kubeboot.fleet.access.login import LoginPrompter
 from kubeboot.host.ssh import exec
 from kubeboot.inventory.model import Access, Machine
+from kubeboot.operations.remote import ssh_and_cp
 from kubeboot.pki import build
 from tests.fakes import keys, swarm
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from kubeboot.base.errors import Occupied
 from kubeboot.engine import journal
-from kubeboot.errors import Occupied
 from kubeboot.fleet.access import locks as fleet_locks
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.model import Facts

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.fleet.access import login
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.inventory.model import Access, Machine

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import timeouts
+from kubeboot.base import timeouts
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connect import ConnectResult
 from kubeboot.fleet.access.login import LoginPrompter

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.actions.machine.affiliation import KnownCluster
+from kubeboot.cluster.machine.affiliation import KnownCluster
 from kubeboot.config.node import Role
 from kubeboot.fleet.access.discovered import Discovered, Trust
 from kubeboot.fleet.access.sudo_passwords import SudoPasswords

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.machine.affiliation import KnownCluster
+from kubeboot.base import errors
+from kubeboot.cluster.machine.affiliation import KnownCluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access.connect import ConnectResult
 from kubeboot.fleet.access.connected import ConnectedMachine

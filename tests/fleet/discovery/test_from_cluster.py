@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, yaml_text
-from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.base import errors, yaml_text
+from kubeboot.cluster.machine import cluster_access
+from kubeboot.cluster.machine.run_plan import ClusterAccess
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, Hooks, NodeOptions
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import from_cluster, record, topology

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.fleet.access import login
 from kubeboot.fleet.discovery import record
 from kubeboot.host.ssh.host import SshHost

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, LoadBalancer
 from kubeboot.fleet.discovery import topology
 from kubeboot.inventory.model import Inventory, Machine

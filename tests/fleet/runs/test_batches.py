@@ -6,8 +6,8 @@ import random
 from types import SimpleNamespace
 from typing import Any
 
-from kubeboot.actions.options import WorkloadOptions
-from kubeboot.actions.workloads.guard import WorkloadGuard
+from kubeboot.cluster.options import WorkloadOptions
+from kubeboot.cluster.workloads.guard import WorkloadGuard
 from kubeboot.config.spec import Placement, Pool
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs import pool_limits

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.etcd import dedicated
-from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.options import WorkloadOptions
-from kubeboot.actions.workloads.guard import WorkloadGuard
+from kubeboot.base import errors
+from kubeboot.cluster.etcd import dedicated
+from kubeboot.cluster.machine import cluster_access
+from kubeboot.cluster.options import WorkloadOptions
+from kubeboot.cluster.workloads.guard import WorkloadGuard
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.etcd_machine import DESCRIPTION
 from kubeboot.components.node.leave import MEMBER_OUTAGE
@@ -33,11 +33,11 @@ from kubeboot.fleet.runs import hooks
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import leaving
-from kubeboot.fleet.up.leaving import Departure
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.operations.remove import leaving
+from kubeboot.operations.remove.leaving import Departure
 from tests.fakes import tls
 from tests.fakes.api import FakeApi
 from tests.fakes.entries import File

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import timeouts, waiting
+from kubeboot.base import timeouts, waiting
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.runs import health

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import existing_cluster, loader, schema
 from kubeboot.fleet.runs import hooks
 from kubeboot.inventory import ansible

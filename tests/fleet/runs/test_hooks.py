@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import plan as engine_plan
 from kubeboot.engine.events import Event, StepFinished, StepStarted
@@ -20,11 +20,11 @@ from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import hooks
 from kubeboot.fleet.runs.hooks import AnsibleEvents, AnsibleLogin, PlaybookRun
-from kubeboot.fleet.up import down
 from kubeboot.host.model import Facts
 from kubeboot.inventory import ansible, ansible_programs
 from kubeboot.inventory.model import Access, Inventory, Machine
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.operations.remove import down
 from kubeboot.steps import files
 from kubeboot.steps.playbooks import CONFIG_MAP, ClusterHook, MachineHook, hook_mark
 from tests.fakes.api import FakeApi

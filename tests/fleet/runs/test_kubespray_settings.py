@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.config import cri
 from kubeboot.config.spec import ClusterSpec, Networking, NodeOptions
 from kubeboot.engine.events import Notice

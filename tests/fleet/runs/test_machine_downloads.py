@@ -19,9 +19,9 @@ from kubeboot.artifacts.http import Response
 from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.source import ReleaseSource
 from kubeboot.artifacts.upstream import Upstream
+from kubeboot.base.errors import KubebootError
 from kubeboot.config.existing_cluster import from_data
 from kubeboot.engine.events import Event, Notice
-from kubeboot.errors import KubebootError
 from kubeboot.fleet.runs.delivery import Delivered
 from kubeboot.fleet.runs.machine_downloads import MachineDownloads
 from kubeboot.fleet.runs.transfers import Transfers

@@ -8,8 +8,8 @@ from typing import Any, cast
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.setup import moved_machine
+from kubeboot.base import errors
+from kubeboot.cluster.setup import moved_machine
 from kubeboot.components.etcd import local_member, moved_members
 from kubeboot.components.load_balancer.haproxy import CONFIG
 from kubeboot.config.node import NodeSettings
@@ -27,12 +27,12 @@ from kubeboot.fleet.runs import machine_changes, moves
 from kubeboot.fleet.runs.disruptions import Disruptions
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import update
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.operations.up import update
 from kubeboot.preflight.model import ClusterToJoin
 from kubeboot.steps.restarts import API_SERVER
 from tests.fakes.etcd import log_of, manifest, member

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot.base.protobuf import Fields, Message, encode, map_entries
 from kubeboot.host.command import Query
 from kubeboot.host.cri import grpc, logs
 from kubeboot.host.cri.client import Client, full_image_name
 from kubeboot.host.local import LocalHost
 from kubeboot.host.model import Process, RuntimeStatus, StandaloneContainer
-from kubeboot.protobuf import Fields, Message, encode, map_entries
 from tests.every import every
 
 POD = map_entries({"io.kubernetes.pod.name": "web"})

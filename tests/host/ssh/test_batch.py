@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors, read_only
+from kubeboot.base import errors, read_only
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host import batch_reads

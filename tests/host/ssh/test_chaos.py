@@ -17,8 +17,8 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts.api import Binary
+from kubeboot.base import errors
 from kubeboot.engine.events import Event, HostStage
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connected import ConnectedMachine

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.fleet.access import login
 from kubeboot.host.ssh import client_config
 from kubeboot.host.ssh.client_config import Settings, Source, resolve

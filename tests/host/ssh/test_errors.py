@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.command import Result
 from kubeboot.host.ssh.connection import Connection

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.ssh import exec
 from kubeboot.host.ssh.interactive import copy, terminal
 from tests.cli import support

@@ -13,7 +13,7 @@ from pathlib import Path
 import paramiko
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host import scripts
 from kubeboot.host.local import LocalHost
 from kubeboot.host.ssh import host as ssh_host

@@ -11,7 +11,7 @@ from pathlib import Path
 import paramiko
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.host.ssh import sessions
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.login import Login

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import retries
+from kubeboot.base import retries
 from kubeboot.host.ssh import exec
 from kubeboot.host.ssh.errors import SudoPasswordNeeded
 from tests.fakes import sshd as servers

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.engine.step import Drift, Ok, Step
 from kubeboot.engine.values import Secret, Values

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from kubeboot import clocks, errors, timeouts, waiting
+from kubeboot.base import clocks, errors, timeouts, waiting
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.bootstrap.discovery import Discovery, discover
 from kubeboot.kube.clients import http

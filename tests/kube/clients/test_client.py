@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl
 
 import pytest
 
-from kubeboot import errors, waiting
+from kubeboot.base import errors, waiting
 from kubeboot.engine import diagnosis
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import (

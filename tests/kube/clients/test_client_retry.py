@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from kubeboot import retries, waiting
+from kubeboot.base import retries, waiting
 from kubeboot.kube.clients import client, readiness
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiConnectionError, ApiError, ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Session

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.machine import cluster_access, user_kubeconfig
+from kubeboot.base import errors
+from kubeboot.cluster.machine import cluster_access, user_kubeconfig
 from kubeboot.kube.clients import exec_plugin
 from kubeboot.kube.clients.api import ApiAccessDenied
 from kubeboot.kube.clients.client import Client

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import clocks, errors, waiting
+from kubeboot.base import clocks, errors, waiting
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.clients import answers, client, http
 from kubeboot.kube.clients.api import ApiUnavailable

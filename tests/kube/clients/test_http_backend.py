@@ -7,8 +7,8 @@ import socket
 
 import pytest
 
-from kubeboot.answer_limits import AnswerLimits
-from kubeboot.http_backend import Stream
+from kubeboot.base.answer_limits import AnswerLimits
+from kubeboot.base.http_backend import Stream
 
 
 def test_a_forwarded_response_has_no_limits_until_its_reader_disconnects() -> None:

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors, yaml_text
-from kubeboot.actions.machine import cluster_access
+from kubeboot.base import errors, yaml_text
+from kubeboot.cluster.machine import cluster_access
 from kubeboot.kube.clients import client, kubeconfig
 from tests.fakes import tls
 from tests.fakes.tls import Server, reply

@@ -12,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, waiting
+from kubeboot.base import errors, waiting
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import AnswerTooLarge, Changes, Collection
 from kubeboot.kube.clients.watch import Mirror

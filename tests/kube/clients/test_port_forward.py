@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 
-from kubeboot import errors, http_backend
+from kubeboot.base import errors, http_backend
 from kubeboot.kube.clients import pod_exec, port_forward
 from kubeboot.kube.clients.port_forward import PodPort
 from kubeboot.kube.clients.websocket import Connection

@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.kube.clients.api import Api, Collection
 from kubeboot.kube.clients.watch import Mirror
 from tests.fakes.tls import Reply, failure, reply

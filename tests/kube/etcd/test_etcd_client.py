@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.kube.etcd import etcd_api, etcd_client
 from kubeboot.kube.etcd.etcd_api import EtcdRefused, EtcdUnavailable, Member
 from kubeboot.kube.etcd.etcd_client import Client

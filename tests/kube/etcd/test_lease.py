@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import errors, waiting
+from kubeboot.base import errors, waiting
 from kubeboot.kube.clients.api import ApiTimeout, Object
 from kubeboot.kube.etcd import lease
 from tests.fakes import pauses

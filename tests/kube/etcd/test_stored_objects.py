@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot import protobuf
+from kubeboot.base import protobuf
 from kubeboot.kube.etcd import stored_objects
 from kubeboot.kube.objects import configmaps
 from kubeboot.pki import kubeconfig, pem

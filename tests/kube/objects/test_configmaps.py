@@ -16,7 +16,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kubeboot import clocks, yaml_text
+from kubeboot.base import clocks, yaml_text
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.config import derived
 from kubeboot.config.spec import ClusterSpec

@@ -6,7 +6,7 @@ import base64
 
 import pytest
 
-from kubeboot import yaml_text
+from kubeboot.base import yaml_text
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.components.node.leave import MoveEndpoint
 from kubeboot.config.node import NodeSettings

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import clocks
+from kubeboot.base import clocks
 from kubeboot.components.kubelet.certificate import CURRENT_LINK
 from kubeboot.config.spec import ClusterSpec, Networking, NodeOptions
 from kubeboot.host.model import Facts, Nic, parse_facts

@@ -12,7 +12,7 @@ from typing import get_args
 import click
 import pytest
 
-from kubeboot import errors
+from kubeboot.base import errors
 from kubeboot.cli import app
 from kubeboot.kube.records import unfinished_changes
 from kubeboot.kube.records.adoption_record import Adoption

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 
+from kubeboot.base.quoting import arg
 from kubeboot.config import containerd, cri
-from kubeboot.quoting import arg
 
 
 @dataclasses.dataclass(frozen=True)

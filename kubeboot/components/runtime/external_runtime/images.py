@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kubeboot import errors
 from kubeboot.artifacts import docker_archive, registry
+from kubeboot.base import errors
 from kubeboot.engine.step import Check, Drift, Later, Ok, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values

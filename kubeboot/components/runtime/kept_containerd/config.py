@@ -8,13 +8,13 @@ import posixpath
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kubeboot import malformed
+from kubeboot.base import malformed
+from kubeboot.base.quoting import arg
 from kubeboot.components.runtime.kept_containerd import unit
 from kubeboot.config import derived
 from kubeboot.engine.step import Blocked, Check, CheckOnly, Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
-from kubeboot.quoting import arg
 
 DEFAULT_SANDBOX = "registry.k8s.io/pause:3.10.2"
 """The default sandbox image of containerd 2.3."""

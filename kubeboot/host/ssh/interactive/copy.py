@@ -14,7 +14,7 @@ from typing import Any
 
 import paramiko
 
-from kubeboot import errors, user_files
+from kubeboot.base import errors, user_files
 from kubeboot.host.ssh import exec
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.interactive.adapter import SessionAdapter

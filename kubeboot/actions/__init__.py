@@ -1,1 +1,0 @@
-"""Commands on this machine or its cluster: one module each."""

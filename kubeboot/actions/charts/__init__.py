@@ -1,1 +1,0 @@
-"""Imports a Helm chart as an addon."""

@@ -1,1 +1,0 @@
-"""`kubeboot reset` and `node remove`."""

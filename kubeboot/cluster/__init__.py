@@ -1,0 +1,1 @@
+"""What several commands share about a cluster and its machines, whether they run locally or over SSH."""

@@ -1,0 +1,1 @@
+"""Converts a Helm chart to an addon, for `kubeboot addon import` and for Cilium."""

@@ -1,1 +1,0 @@
-"""`kubeboot up`, `plan` and `down`: create, update and remove the machines of an inventory."""

@@ -1,1 +1,0 @@
-"""`kubeboot upgrade plan`, `apply` and `abort`: change the Kubernetes version of a cluster."""

@@ -1,0 +1,1 @@
+"""`kubeboot certs renew` and `rotate-ca`. `certs status` prints what `components/credentials` reads."""

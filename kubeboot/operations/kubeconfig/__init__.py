@@ -1,0 +1,1 @@
+"""`kubeboot kubeconfig`: an administrator's access to a cluster."""

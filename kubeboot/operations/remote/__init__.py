@@ -1,0 +1,1 @@
+"""`kubeboot exec`, `ssh` and `cp`: the user's own commands and files on the machines."""
