@@ -1,4 +1,4 @@
-"""Options and results of the commands in `actions`. Importing this module is cheap."""
+"""Options and results of the commands that run on a machine. Importing this module is cheap."""
 
 from __future__ import annotations
 

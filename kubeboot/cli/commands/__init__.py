@@ -1,1 +1,1 @@
-"""The commands. Each parses its options, loads the configuration, calls an action and prints the result."""
+"""The commands. Each parses options, loads the configuration, runs an operation and prints its result."""

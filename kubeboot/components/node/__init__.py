@@ -1,1 +1,1 @@
-"""A machine as a Node: kernel settings, registration, drain, OS updates and removal."""
+"""A machine as a Node: kernel settings, registration, pools, drain and removal."""

@@ -1,1 +1,1 @@
-"""Personal kubeconfigs."""
+"""`kubeboot access`: personal kubeconfigs."""
