@@ -47,7 +47,7 @@ def test_the_pages_do_not_depend_on_the_terminal_or_the_environment(tmp_path: Pa
 
 
 def test_every_flag_is_described_by_its_command_or_as_a_shared_one() -> None:
-    sections = dict(re.findall(r"^## (.+)\n((?:(?!## ).*\n)*)", generated("commands.md"), re.MULTILINE))
+    sections = dict(re.findall(r"^### (.+)\n((?:(?!##).*\n)*)", generated("commands.md"), re.MULTILINE))
     general, _, shared = generated("flags.md").partition("## Shared flags")
     for ctx in command_tree.walk(command_tree.root()):
         own, _, listed = sections[ctx.command_path].partition("[Shared flags]")

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import click
 
-from kubeboot.cli import app, runtime
+from kubeboot.cli import app, help_layout, runtime
 
 
 def root() -> click.Context:
@@ -25,13 +25,26 @@ def walk(ctx: click.Context) -> Iterator[click.Context]:
             yield from walk(_context(found, name, ctx))
 
 
+def groups() -> dict[str, list[click.Context]]:
+    """Return every documented command, under the headings of `kubeboot --help`."""
+    contexts = list(walk(root()))
+    return {
+        heading: [ctx for name in names for ctx in contexts if ctx.command_path.split()[1] == name]
+        for heading, names in help_layout.COMMAND_HEADINGS.items()
+    }
+
+
 def _context(command: click.Command, name: str, parent: click.Context | None) -> click.Context:
     return click.Context(command, parent, name, obj=runtime.Runtime(), **command.context_settings)
 
 
-def options(ctx: click.Context, *, shared: bool) -> Iterator[tuple[click.Option, str, str]]:
-    """Yield the command's own options, or those that all commands share, with their syntax and help."""
-    for param in ctx.command.get_params(ctx):
-        is_shared = not param.expose_value and param.name != "output"
-        if isinstance(param, click.Option) and is_shared == shared and (record := param.get_help_record(ctx)):
-            yield param, *record
+def sections(ctx: click.Context, *, shared: bool) -> Iterator[tuple[str, list[help_layout.Row]]]:
+    """Yield the command's own options, or those that all commands share, under the headings of its help."""
+    for heading, rows in help_layout.all_flags(" ".join(ctx.command_path.split()[1:]), ctx).items():
+        if kept := [row for row in rows if (not row[0].expose_value and row[0].name != "output") == shared]:
+            yield heading, kept
+
+
+def options(ctx: click.Context, *, shared: bool) -> list[help_layout.Row]:
+    """Return the options of `sections` in one list."""
+    return [row for _, rows in sections(ctx, shared=shared) for row in rows]

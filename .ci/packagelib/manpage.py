@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import click
 
 import kubeboot
-from kubeboot.cli import app
+from kubeboot.cli import app, help_layout
 from packagelib import command_tree
 
 _EXIT = (
@@ -56,25 +56,25 @@ def _tail() -> Iterator[str]:
 
 
 def _commands(root: click.Context) -> Iterator[str]:
-    yield ".SH COMMANDS"
-    for ctx in command_tree.walk(root):
-        pieces = ctx.command.collect_usage_pieces(ctx)
-        yield rf".SS {_text(ctx.command_path)} {_text(' '.join(pieces))}"
-        yield _text((ctx.command.help or "").strip())
-        yield from _options(ctx)
-        yield from _examples(ctx.command)
+    for heading, contexts in command_tree.groups().items():
+        yield f".SH COMMANDS: {heading.upper()}"
+        for ctx in contexts:
+            pieces = ctx.command.collect_usage_pieces(ctx)
+            yield rf".SS {_text(ctx.command_path)} {_text(' '.join(pieces))}"
+            yield _text((ctx.command.help or "").strip())
+            yield from _records(ctx, shared=False)
+            yield from _examples(ctx.command)
     yield ".SH OPTIONS OF EVERY COMMAND"
     yield from _records(root, shared=True)
 
 
-def _options(ctx: click.Context) -> Iterator[str]:
-    yield from _records(ctx, shared=False)
-
-
 def _records(ctx: click.Context, *, shared: bool) -> Iterator[str]:
     """Options with what they do; what a command shares with all others is said once for all."""
-    for _, syntax, meaning in command_tree.options(ctx, shared=shared):
-        yield from (".TP", rf"\fB{_text(syntax)}\fR", _text(meaning))
+    for heading, rows in command_tree.sections(ctx, shared=shared):
+        if ctx.command_path.removeprefix("kubeboot ") in help_layout.USUAL:
+            yield from (".PP", rf"\fI{heading}:\fR")
+        for _, syntax, meaning in rows:
+            yield from (".TP", rf"\fB{_text(syntax)}\fR", _text(meaning))
 
 
 def _examples(command: click.Command) -> Iterator[str]:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import click
 
+from kubeboot.cli.help_layout import flag_of
 from packagelib import command_tree
 
 _MIN_SHARED = 4
@@ -18,19 +19,27 @@ _MIN_SHARED = 4
 
 def commands() -> Iterator[str]:
     """Yield the lines of an overview, and of a section for each command."""
-    contexts, shared = list(command_tree.walk(command_tree.root())), _shared_entries()
-    yield from ("| command | purpose |", "|---|---|")
-    yield from (f"| {_link(ctx)} | {_summary(ctx)} |" for ctx in contexts)
-    for ctx in contexts:
-        usage = " ".join((ctx.command_path, *ctx.command.collect_usage_pieces(ctx)))
-        yield from ("", f"## {ctx.command_path}", "", _summary(ctx))
-        yield from ("", "```sh", *getattr(ctx.command, "examples", ()), "```", "", f"Usage: `{usage}`")
-        entries = _entries(ctx)
-        if own := [entry for flag, entry in entries.items() if shared.get(flag) != entry]:
-            yield from ("", *own)
-        if names := ", ".join(f"`{flag}`" for flag in sorted(entries) if shared.get(flag) == entries[flag]):
-            line = f"[Shared flags](flags.md#shared-flags): {names}"
-            yield from ("", *textwrap.wrap(line, 120, break_on_hyphens=False))
+    groups, shared = command_tree.groups(), _shared_entries()
+    yield from ("| group | command | purpose |", "|---|---|---|")
+    for heading, contexts in groups.items():
+        for ctx in contexts:
+            yield f"| {heading if ctx is contexts[0] else ''} | {_link(ctx)} | {_summary(ctx)} |"
+    for heading, contexts in groups.items():
+        yield from ("", f"## {heading.capitalize()}")
+        for ctx in contexts:
+            yield from _section(ctx, shared)
+
+
+def _section(ctx: click.Context, shared: dict[str, str]) -> Iterator[str]:
+    usage = " ".join((ctx.command_path, *ctx.command.collect_usage_pieces(ctx)))
+    yield from ("", f"### {ctx.command_path}", "", _summary(ctx))
+    yield from ("", "```sh", *getattr(ctx.command, "examples", ()), "```", "", f"Usage: `{usage}`")
+    entries = _entries(ctx)
+    if own := [entry for flag, entry in entries.items() if shared.get(flag) != entry]:
+        yield from ("", *own)
+    if names := ", ".join(f"`{flag}`" for flag in sorted(entries) if shared.get(flag) == entries[flag]):
+        line = f"[Shared flags](flags.md#shared-flags): {names}"
+        yield from ("", *textwrap.wrap(line, 120, break_on_hyphens=False))
 
 
 def flags() -> Iterator[str]:
@@ -43,7 +52,7 @@ def flags() -> Iterator[str]:
     uses = collections.defaultdict(list)
     for ctx in (root, *command_tree.walk(root)):
         for option, _, _ in command_tree.options(ctx, shared=ctx is root):
-            uses[_flag(option), f"`{option.envvar}`" if option.envvar else ""].append(ctx)
+            uses[flag_of(option), f"`{option.envvar}`" if option.envvar else ""].append(ctx)
     yield from ("", "## Index of flags", "", "| flag | variable | commands |", "|---|---|---|")
     for (flag, variable), users in sorted(uses.items()):
         yield f"| `{flag}` | {variable or 'none'} | {_describe_users(flag, users)} |"
@@ -60,7 +69,7 @@ def _describe_users(flag: str, users: list[click.Context]) -> str:
 def _entries(ctx: click.Context, *, general: bool = False) -> dict[str, str]:
     """Return each flag's list item. In a table, GitHub and MkDocs would need different escapes for `|`."""
     return {
-        _flag(option): f"* `{syntax}`: {_escape(meaning)}"
+        flag_of(option): f"* `{syntax}`: {_escape(meaning)}"
         for option, syntax, meaning in command_tree.options(ctx, shared=general)
     }
 
@@ -79,10 +88,6 @@ def _link(ctx: click.Context, page: str = "") -> str:
 def _summary(ctx: click.Context) -> str:
     text = _escape(ctx.command.help or "").removesuffix(".")
     return f"{text[:1].upper()}{text[1:]}."
-
-
-def _flag(option: click.Option) -> str:
-    return next(name for name in option.opts if name.startswith("--"))
 
 
 def _escape(text: str) -> str:

@@ -13,6 +13,7 @@ from click.core import ParameterSource
 
 import kubeboot
 from kubeboot.base import bugs, errors, printable
+from kubeboot.cli import help_layout
 from kubeboot.cli.command import Group, guess
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.habits import translate
@@ -58,7 +59,7 @@ COMMANDS = {
         f"{_COMMANDS}.token:token",
         "create, list and delete the bootstrap tokens that machines join with",
     ),
-    "certs": (f"{_COMMANDS}.certs:certs", "show and renew certificates; share them with new control planes"),
+    "certs": (f"{_COMMANDS}.certs:certs", "show, renew and share certificates; rotate CAs and keys"),
     "node": (f"{_COMMANDS}.node:node", "remove machines from the cluster"),
     "etcd": (f"{_COMMANDS}.etcd:etcd", "show, save, restore and recover etcd; run it on dedicated machines"),
     "kubeconfig": (
@@ -91,6 +92,7 @@ def _version(ctx: click.Context, _param: click.Parameter, value: bool) -> None:
     cls=Group,
     name="kubeboot",
     lazy=COMMANDS,
+    headings=help_layout.COMMAND_HEADINGS,
     help="turn Linux machines into a Kubernetes cluster with one command: `kubeboot up`",
     examples=(
         "kubeboot up --control-plane ops@10.0.0.11 --worker ops@10.0.0.12 --worker ops@10.0.0.13",

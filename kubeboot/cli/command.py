@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import importlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
@@ -12,14 +13,16 @@ import click
 from click.core import ParameterSource
 
 from kubeboot.base import errors, printable
-from kubeboot.cli import node_commands, variables
+from kubeboot.cli import help_layout, node_commands, variables
 from kubeboot.cli.advice import Advice
 from kubeboot.cli.effects import BRIEF, EFFECTS, PREVIEWS, READ_ONCE, THOROUGH, Effect
 from kubeboot.cli.runtime import current_runtime
 
-_CONTEXT = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
+_CONTEXT = {"max_content_width": 100}
 DRY_RUN = "kubeboot.dry_run"
 """The key in `ctx.meta` of --dry-run, for a command that does not define that option."""
+_SHORT_HELP = "kubeboot.short_help"
+_WIDEST_NAME = 30
 
 
 def _store_setting(ctx: click.Context, param: click.Parameter, value: object) -> None:
@@ -37,8 +40,9 @@ def _store_setting(ctx: click.Context, param: click.Parameter, value: object) ->
     runtime.settings = dataclasses.replace(runtime.settings, **change)
 
 
-def _print_help(ctx: click.Context, _param: click.Parameter, value: bool) -> None:
+def _print_help(ctx: click.Context, param: click.Parameter, value: bool) -> None:
     if value and not ctx.resilient_parsing:
+        ctx.meta[_SHORT_HELP] = "-h" in param.opts
         current_runtime(ctx).console.print_data(printable.Lines(ctx.get_help()))
         ctx.exit()
 
@@ -122,14 +126,36 @@ def _full_name(ctx: click.Context) -> str:
     return f"{_full_name(ctx.parent)} {ctx.info_name}".lstrip() if ctx.parent else ""
 
 
+def _write_sections(formatter: click.HelpFormatter, sections: Mapping[str, list[tuple[str, str]]]) -> None:
+    """Write lists under their headings, with their second columns aligned."""
+    width = min(_WIDEST_NAME, max((len(name) for rows in sections.values() for name, _ in rows), default=0))
+    for heading, rows in sections.items():
+        if rows:
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), text) for name, text in rows], _WIDEST_NAME)
+
+
 class _WithHelp(click.Command):
     """The help format (description, examples, usage, options), and the variables of the options."""
 
     examples: tuple[str, ...] = ()
 
+    @functools.cached_property
+    def _short_help_option(self) -> click.Option:
+        """Return -h. It is an option of its own, because click does not say which name was typed."""
+        return click.Option(
+            ["-h"],
+            is_flag=True,
+            is_eager=True,
+            expose_value=False,
+            allow_from_autoenv=False,
+            callback=_print_help,
+            help="show the examples and the usual options",
+        )
+
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         """Name each option's variable here, because only the context knows the command's full name."""
-        params, name = super().get_params(ctx), _full_name(ctx)
+        params, name = [*super().get_params(ctx), self._short_help_option], _full_name(ctx)
         for param in params:
             if isinstance(param, click.Option):
                 param.envvar = variables.name_of(name, param)
@@ -138,7 +164,7 @@ class _WithHelp(click.Command):
     def get_help_option(self, ctx: click.Context) -> click.Option | None:
         option = super().get_help_option(ctx)
         if option is not None:
-            option.help = "show this help"
+            option.help = "show the examples and all options"
             option.callback = _print_help
         return option
 
@@ -150,20 +176,18 @@ class _WithHelp(click.Command):
         pieces = self.collect_usage_pieces(ctx)
         formatter.write(f"\nusage: {' '.join([ctx.command_path, *pieces])}\n")
         self.format_options(ctx, formatter)
-        self.format_epilog(ctx, formatter)
+        if ctx.meta.get(_SHORT_HELP):
+            formatter.write(f"\n`{ctx.command_path} --help` shows all options\n")
+        else:
+            self.format_epilog(ctx, formatter)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        own: list[tuple[str, str]] = []
-        shared: list[tuple[str, str]] = []
-        for param in self.get_params(ctx):
-            if isinstance(param, click.Argument):
-                continue
-            if (record := param.get_help_record(ctx)) is not None:
-                (own if param.expose_value else shared).append(record)
-        for title, records in (("options", own), ("shared options", shared)):
-            if records:
-                with formatter.section(title):
-                    formatter.write_dl(records)
+        name = _full_name(ctx)
+        if ctx.meta.get(_SHORT_HELP):
+            sections = {"usual options": help_layout.usual_flags(name, ctx)}
+        else:
+            sections = help_layout.all_flags(name, ctx)
+        _write_sections(formatter, {title: [row[1:] for row in rows] for title, rows in sections.items()})
 
 
 class FileName(click.ParamType[str]):
@@ -232,7 +256,10 @@ def _explain(error: errors.KubebootError, ctx: click.Context, name: str) -> None
 
 
 class Group(_WithHelp, click.Group):
-    """A group of commands; `lazy` maps names to `module:attribute` and one line of help."""
+    """A group of commands; `lazy` maps names to `module:attribute` and one line of help.
+
+    `headings` has the names to list under each heading, if one list would be too long.
+    """
 
     command_class = Command
 
@@ -241,6 +268,7 @@ class Group(_WithHelp, click.Group):
         *args: Any,  # noqa: ANN401
         examples: Sequence[str] = (),
         lazy: Mapping[str, tuple[str, str]] | None = None,
+        headings: Mapping[str, Sequence[str]] | None = None,
         **kwargs: Any,  # noqa: ANN401
     ) -> None:
         kwargs.setdefault("context_settings", dict(_CONTEXT))
@@ -249,6 +277,7 @@ class Group(_WithHelp, click.Group):
         super().__init__(*args, **kwargs)
         self.examples = tuple(examples)
         self.lazy = dict(lazy or {})
+        self.headings = headings
         self.params += _shared_options()
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -272,8 +301,14 @@ class Group(_WithHelp, click.Group):
         return super().resolve_command(ctx, args)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("commands"):
-            formatter.write_dl([(name, self._summary(ctx, name)) for name in self.list_commands(ctx)])
+        headings = self.headings or {"commands": self.list_commands(ctx)}
+        _write_sections(
+            formatter,
+            {
+                title: [(name, self._summary(ctx, name)) for name in names]
+                for title, names in headings.items()
+            },
+        )
         super().format_options(ctx, formatter)
 
     def _summary(self, ctx: click.Context, name: str) -> str:

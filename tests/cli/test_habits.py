@@ -40,7 +40,7 @@ def parse(words: list[str]) -> None:
     length = max(n for n in range(len(words) + 1) if find_command(app.cli, words[:n]))
     command = find_command(app.cli, words[:length])
     assert command is not None
-    context = click.Context(command, help_option_names=["-h", "--help"])
+    context = click.Context(command)
     _, extra, _ = command.make_parser(context).parse_args(words[length:])
     assert not extra, words
 

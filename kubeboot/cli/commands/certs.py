@@ -23,7 +23,7 @@ _ROTATE = "rotate a CA or a cluster key in stages; run the same command again to
 
 @click.group(
     cls=Group,
-    help="show and renew certificates; share them with new control planes",
+    help="show, renew and share certificates; rotate CAs and keys",
     lazy={"rotate-ca": ("kubeboot.cli.commands.rotate_ca:rotate_ca", _ROTATE)},
     examples=("sudo kubeboot certs status", "sudo kubeboot certs renew", "sudo kubeboot certs upload"),
 )
