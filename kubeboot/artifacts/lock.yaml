@@ -76,11 +76,11 @@ images:
 releases:
   "1.37": &default
     kubernetes: v1.37.3 # release
-    etcd: 3.7.3-0 # in use; no use of 3.7.4 or 3.7.5 from registry.k8s.io was found
+    etcd: 3.7.3-0 # in use; registry.k8s.io is not known to have 3.7.4 or 3.7.5
     coredns: v1.14.7 # in use
     pause: "3.10.2" # manifest: kubeadm's constants
     containerd: v2.3.8 # release
-    runc: v1.5.4 # tag; its files are published by hand, and no use of those of v1.5.4 was found
+    runc: v1.5.4 # tag; its files are published by hand, so the tag does not prove that they exist
     cri-tools: v1.37.0 # release; its compatibility matrix covers Kubernetes 1.27 and later
     cni-plugins: v1.10.0 # release
     flannel-cni-plugin: v1.9.1-flannel1 # manifest: kube-flannel.yml of flannel v0.28.4
@@ -90,12 +90,12 @@ releases:
     kube-network-policies: v1.1.1 # manifest: see `known`; components/network/policy_labels.py depends on its rules
   "1.38":
     <<: *default
-    kubernetes: v1.38.0-rc.0 # release; no evidence of v1.38.0 was found
+    kubernetes: v1.38.0-rc.0 # release; v1.38.0 is not known to be published
     coredns: v1.15.0 # manifest: kubeadm's constants
   "1.36":
     <<: *default
     kubernetes: v1.36.8 # release
-    etcd: 3.6.16-0 # in use; no use of 3.6.17 or 3.6.18 was found
+    etcd: 3.6.16-0 # in use; registry.k8s.io is not known to have 3.6.17 or 3.6.18
   "1.35":
     <<: *default
     kubernetes: v1.35.12 # release

@@ -248,7 +248,7 @@ def test_a_run_with_an_injected_fault_finishes_in_time_and_leaks_no_threads(
 def test_a_machine_that_does_not_return_is_waited_for_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only the connection waits. Regression: it and the task runner each waited two minutes, in turn."""
+    """Only the connection waits. If the task runner also did, the two waits would add up."""
     scene = Scene(tmp_path, random.Random("gone"), monkeypatch)  # noqa: S311 - no secret
     absence = 4.0
     with scene.stack:

@@ -110,7 +110,7 @@ def test_a_connection_can_be_closed_while_another_thread_creates_a_channel(chann
 def test_output_of_an_already_closed_channel_is_returned_without_waiting(
     channel: paramiko.Channel,
 ) -> None:
-    """Regression: no event wakes a reader of a closed channel, so it waited for the whole idle limit."""
+    """No event wakes a reader of a closed channel, so it could wait for the whole idle limit."""
     assert channel.status_event.wait(60.0)
     while not channel.closed:
         time.sleep(0.001)

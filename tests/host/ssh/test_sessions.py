@@ -92,7 +92,7 @@ class Slow(Door):
 
 
 def test_a_connection_is_not_reused_until_it_has_finished_closing() -> None:
-    """Regression: such a connection was closed during its first command."""
+    """Such a connection would be closed during its first command."""
     pool, there, inside = Pool(2), set[Door](), threading.Event()
     slow, busy, third = Slow(there, []), Door(there, []), Door(there, [])
 
