@@ -35,7 +35,6 @@ nav:
   - A year with a cluster:
       - install.md
       - quick-start.md
-      - verify.md
       - add-machines.md
       - ha.md
       - publish.md
@@ -46,10 +45,7 @@ nav:
       - repair.md
       - remove.md
   - Other ways to start:
-      - rented-servers.md
-      - inventories.md
       - on-machines.md
-      - vagrant.md
       - cloud-init.md
       - adopt.md
       - offline.md
@@ -58,45 +54,31 @@ nav:
       - git.md
       - pools.md
       - applications.md
-      - addresses.md
       - pod-network.md
       - cilium.md
-      - runtimes.md
-      - software.md
-      - security.md
       - certificates.md
-  - Diagnose and recover:
-      - troubleshooting.md
-      - doctor.md
-      - alerts.md
-      - restore.md
-      - drill.md
-  - Extend:
+      - security.md
+      - software.md
+  - Addons:
       - addons.md
-      - addon-catalogue.md
+      - alerts.md
       - writing-addons.md
-      - charts.md
-      - gitops.md
+  - Recover:
+      - troubleshooting.md
+      - restore.md
   - Reference:
       - commands.md
       - flags.md
       - configuration.md
       - errors.md
       - findings.md
-      - fleet.md
-      - choosing.md
-      - delivery.md
       - kubeadm-commands.md
-      - kubeadm-files.md
-      - preflight.md
+      - fleet.md
       - node.md
-      - versions.md
-      - Changelog: CHANGELOG.md
       - platforms.md
       - performance.md
-      - glossary.md
+      - Changelog: CHANGELOG.md
   - Contribute:
       - contributing.md
       - architecture.md
       - testing.md
-      - vulnerabilities.md

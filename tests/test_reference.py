@@ -1,4 +1,4 @@
-"""The generated pages are current, and have every command, flag and finding."""
+"""The generated pages are current, and have every command, flag, finding and reason."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 import pytest
-from packagelib import command_tree, finding_source, findings, reference
+from packagelib import command_tree, finding_source, findings, reasons, reference
 
 ROOT = Path(__file__).parents[1]
 MARK = "<!-- The rest of this page is generated: UPDATE_GOLDEN=1 pytest tests/test_reference.py -->\n\n"
@@ -25,6 +25,7 @@ def generated(name: str) -> str:
     ("name", "generate"),
     [
         ("commands.md", reference.commands),
+        ("errors.md", reasons.page),
         ("flags.md", reference.flags),
         pytest.param("findings.md", findings.page, marks=pytest.mark.slow),
     ],
@@ -94,3 +95,21 @@ def test_each_finding_has_one_line_in_its_section() -> None:
         assert len(set(section.names)) == len(section.names), section.title
         for table in section.tables.values():
             assert [text for text in table.values() if not re.fullmatch(r"[^|\n]{15,}\.", text)] == []
+
+
+@pytest.mark.parametrize(
+    ("listed", "problem"),
+    [
+        ([], "KB_A has no meaning"),
+        (["KB_A", "KB_B"], "KB_B is not in the source"),
+        (["KB_A", "KB_A"], "KB_A is listed twice"),
+    ],
+)
+def test_the_table_must_have_each_reason_of_the_source_once(listed: list[str], problem: str) -> None:
+    with pytest.raises(ValueError, match=problem):
+        reasons.require_match(listed, {"KB_A"})
+
+
+def test_each_reason_has_one_line() -> None:
+    for table in reasons.read_table()["reasons"].values():
+        assert [text for text in table.values() if not re.fullmatch(r"[^|\n]{11,}", text)] == []

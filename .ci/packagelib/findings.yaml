@@ -2,7 +2,7 @@
 # A module belongs to the section with the longest matching path in `sources`, relative to kubeboot/.
 - title: Preflight
   text: >-
-    `preflight`, `up`, `init`, `join` and `restore` run [these checks](preflight.md) on each machine. `doctor` and `adopt`
+    `preflight`, `up`, `init`, `join` and `restore` run [these checks](node.md#preflight) on each machine. `doctor` and `adopt`
     run those that apply to a machine that has joined, and `addon enable` checks the addon's addresses and ports.
   sources: [preflight/, operations/addons/, cluster/setup/readable_passwords.py]
   tables:
@@ -10,7 +10,7 @@
       IsPrivilegedUser: The command does not run as root.
       Systemd: Process 1 is not systemd.
       Architecture: The machine is neither amd64 nor arm64.
-      NumCPU: The machine has fewer CPUs than [its role needs](preflight.md#requirements).
+      NumCPU: The machine has fewer CPUs than [its role needs](node.md#requirements).
       Mem: The machine has less memory than its role needs.
       MachineID: The file `/etc/machine-id` is empty or invalid.
       Hostname: The Node would be called `localhost`, or have a name of only digits.
@@ -27,7 +27,7 @@
       AppArmorCurl: AppArmor keeps curl from reaching the runtime, saving downloads or uploading snapshots.
       Unchecked-…: This check could not run, usually for lack of root or SSH access, or because an external etcd does not respond.
     Tools and kernel:
-      FileExisting-…: This [required program](preflight.md#packages) is not on the PATH.
+      FileExisting-…: This [required program](node.md#packages) is not on the PATH.
       Package-…: A pool lists this package, which is not installed.
       PoolService-…: A pool lists this unit, which does not exist or is masked.
       OpenSSL: The machine lacks `openssl`, which renews certificates. This is an error on a control plane.
@@ -64,7 +64,7 @@
       NotADirectory-…: This path must be a directory, but is a file or a dangling link.
       Symlink-…: The kubelet's or containerd's directory is a symbolic link instead of a mount.
     Your settings:
-      ConfiguredPath-…: This [configured path](preflight.md#paths-in-the-configuration) is missing, has the wrong type, or is not mounted into its container.
+      ConfiguredPath-…: This [configured path](node.md#paths-in-the-configuration) is missing, has the wrong type, or is not mounted into its container.
       FileSource: A file of the machine's [pools](pools.md) does not exist, and this run lacks its content.
       ContainerdDropIn: The machine's runtime would not read a pool's file in `conf.d`, or no pod would start with it.
       SnapshotCredentials: The file with the S3 credentials for etcd snapshots does not exist.
@@ -107,7 +107,7 @@
       ProxyDefault: systemd gives all services a proxy without `NO_PROXY`.
       ProxyUnit: containerd or the kubelet would send requests for the cluster to a proxy.
       ProxyRuntime: The machine uses a proxy, but its container runtime has neither a proxy nor a mirror.
-      Firewall-…: This firewall is active or enabled, and may [block the cluster's traffic](preflight.md#firewalls).
+      Firewall-…: This firewall is active or enabled, and may [block the cluster's traffic](node.md#firewalls).
       Firewall-policy: An nftables chain drops packets by default.
       Firewall-rules: An nftables rule drops packets that the cluster may need.
       PublicPorts: An interface has a public address, and the internal ports are not restricted. NAT is not detected.
@@ -129,7 +129,7 @@
       ContainerdRegistries: The field `registries` has no effect, because your containerd configuration does not refer to its files.
       CRIDisabled: containerd's configuration disables a plugin that the kubelet needs.
       CgroupDriver: The runtime uses the cgroupfs driver instead of systemd, or does not report its driver.
-      CRI: The [external runtime](runtimes.md) does not respond on its socket.
+      CRI: The [external runtime](software.md#other-container-runtimes) does not respond on its socket.
       CRIVersion: The external runtime does not offer version v1 of the CRI.
       SandboxImage: The external runtime lacks its sandbox image, which is not the cluster's.
       RuntimeImages: Offline images cannot be loaded into this external runtime, so it must pull them.
@@ -181,7 +181,7 @@
       ExternalEtcdUnseen: etcd's data cannot be read, so another cluster may be using it. It is a warning once this machine's API server uses an external etcd.
 
 - title: Doctor
-  text: "[`doctor`](doctor.md) reports these in addition to the [preflight findings](#preflight)."
+  text: "[`doctor`](repair.md#find-the-cause) reports these in addition to the [preflight findings](#preflight)."
   sources: [operations/doctor/, cluster/state/]
   tables:
     Services and files:
@@ -190,12 +190,12 @@
       Unchecked-members: The cluster's machines could not be listed, so your list may lack some.
       Unit-…: This service or timer is not active.
       Address: No interface has the address by which the cluster knows this machine.
-      RuntimeData: Files of containerd's data are [missing or damaged](doctor.md#containerds-data), so it cannot create containers.
+      RuntimeData: Files of containerd's data are [missing or damaged](repair.md#containerds-data), so it cannot create containers.
       Image-…: This image's unpacked files are damaged, so its containers cannot run.
       Drift-…: The machine or cluster differs from the configuration, so this step would make a change.
       Drift: The comparison with the configuration could not be completed.
       File-…: This file, which kubeboot wrote, is missing or empty. A manual edit is a warning.
-      StaleInput-…: A file [changed after this component started](doctor.md#stale-inputs), so it needs a restart.
+      StaleInput-…: A file [changed after this component started](repair.md#what-doctor-covers), so it needs a restart.
       StaleInput-memory: The machine's memory size has changed since the kubelet started.
       ChangeUnderWay: An upgrade, a rotation or a similar change is unfinished. Steps are not checked for drift until it ends.
     Certificates and keys:
@@ -267,7 +267,7 @@
       Autoscaler-…: This HorizontalPodAutoscaler gets no metrics.
       NoController-…: This Ingress or Gateway has no address, and its class does not exist.
       NoIssuer-…: This Ingress or Gateway asks for a certificate from an issuer that does not exist.
-      PodWaiting-…: This workload's pods [wait for something](doctor.md#waiting-objects) that their Node or the cluster lacks.
+      PodWaiting-…: This workload's pods [wait for something](repair.md#what-doctor-covers) that their Node or the cluster lacks.
     Pod network and DNS:
       DNS: The cluster's DNS does not resolve the Service `kubernetes`.
       DNSLoop: CoreDNS forwards queries to itself.
@@ -294,9 +294,9 @@
       PacketRules: The nftables rules of the cluster's network programs are missing, usually after a firewall restart.
       HostPortRules-…: This pod's host ports have lost their packet rules, usually in a firewall restart. Only a new pod gets them again.
       NetworkPolicies: kube-network-policies does not respond, or has no rules on this machine.
-      PolicyLabels: The table for [connection labels](security.md#connection-labels) is missing or empty, so ingress policies can cut outgoing connections.
-      PolicyPacketSocket: A [packet socket](security.md#policies-beside-an-ipv6-virtual-ip) keeps pods with a policy from connecting to other machines.
-      RestrictedPorts: The table for [restricted ports](security.md#restricted-ports) is missing, or its service has stopped.
+      PolicyLabels: The table for [connection labels](pod-network.md#networkpolicies) is missing or empty, so ingress policies can cut outgoing connections.
+      PolicyPacketSocket: A [packet socket](pod-network.md#networkpolicies) keeps pods with a policy from connecting to other machines.
+      RestrictedPorts: The table for [restricted ports](pod-network.md#restricted-ports) is missing, or its service has stopped.
       RestrictedPorts-…: The restricted ports still accept this address, which belongs to no Node.
       FirewallBypass: The firewall script of kubeboot 1.0 accepts packets ahead of rules that protect the machine.
     WireGuard:
@@ -308,7 +308,7 @@
 
 - title: Verify
   text: >-
-    [`verify`](verify.md) reports each check as passed, failed or skipped, and gives [doctor's findings](#doctor) as the
+    [`verify`](quick-start.md#verify-the-cluster) reports each check as passed, failed or skipped, and gives [doctor's findings](#doctor) as the
     causes of a failure.
   sources: [operations/verify/]
   tables:
@@ -415,10 +415,10 @@
       BackupBeforeRotation: The backup precedes a rotation of the cluster CA, so surviving machines could not reconnect.
       ExternalEtcdEmpty: The external etcd lacks the cluster's data, and must be restored first.
       ControlPlaneTaint: The former control planes ran workloads, but the new one gets the control plane taint.
-      DrillKMS: A [drill](drill.md) needs the cluster's KMS plugin, whose socket does not exist.
+      DrillKMS: A [drill](restore.md#test-a-backup) needs the cluster's KMS plugin, whose socket does not exist.
 
 - title: Network changes
-  text: "`up` runs these checks before it [adds IPv6](addresses.md) or [switches the encryption](pod-network.md) of pod traffic."
+  text: "`up` runs these checks before it [adds IPv6](pod-network.md#ipv4-ipv6-or-dual-stack) or [switches the encryption](pod-network.md) of pod traffic."
   sources: [operations/up/ipv6/, operations/up/network_switch/, fleet/runs/network_change.py]
   tables:
     "":

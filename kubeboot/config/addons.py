@@ -30,6 +30,7 @@ MANAGED = "managed"
 """If this is false, the addon is installed once, and then left to another tool. An own option hides it."""
 MANAGER = "fieldManager"
 """The field manager of the tool to which the addon is left. An own option hides it too."""
+_HAND_OVER = "docs/writing-addons.md#hand-an-addon-over"
 _MANAGER_NAME = re.compile(r"\w[\w.:/@+-]{0,127}", re.ASCII)
 _NO_SUCCESSOR = re.compile("kubeboot(-released)?|kube-controller-manager|before-first-apply")
 _MISTAKEN_MANAGERS = {
@@ -246,9 +247,9 @@ class Addon:
 
 def _manager_problems(value: object, given: Mapping[str, Any]) -> Iterator[str]:
     if not (isinstance(value, str) and _MANAGER_NAME.fullmatch(value)):
-        yield "must be a field manager's name, such as `kustomize-controller`; see docs/gitops.md"
+        yield f"must be a field manager's name, such as `kustomize-controller`; see {_HAND_OVER}"
     elif _NO_SUCCESSOR.fullmatch(value):
-        yield f"must name the tool that takes the addon over, which `{value}` is not; see docs/gitops.md"
+        yield f"must name the tool that takes the addon over, which `{value}` is not; see {_HAND_OVER}"
     elif meant := _MISTAKEN_MANAGERS.get(value.lower()):
         yield f"`{value}` is not the name with which that tool applies objects on the server; use {meant}"
     elif MANAGED not in given:
@@ -429,7 +430,7 @@ def removal_hint(name: str) -> str:
 
 def keep_hint(name: str) -> str:
     """Return the alternative to removing the addon that is the pod network."""
-    return f"to manage it with another tool, set `addons.{name}.{MANAGED}: false`; see docs/gitops.md"
+    return f"to manage it with another tool, set `addons.{name}.{MANAGED}: false`; see {_HAND_OVER}"
 
 
 def images(spec: ClusterSpec) -> Mapping[str, str]:

@@ -41,7 +41,8 @@ With the output of `kubeboot config schema`, editors complete and check the file
 A joining machine gets its configuration from the cluster, and sets only `node`, `artifacts`, `patches` and
 `containerd` itself.
 
-YAML anchors and merge keys (`<<: *name`) work. So do [kubeadm's documents](kubeadm-files.md).
+YAML anchors and merge keys (`<<: *name`) work.
+So do [kubeadm's documents](on-machines.md#kubeadm-configuration-files).
 
 ## Paths
 

@@ -50,7 +50,7 @@ def before(lab: Lab) -> dict[str, dict[str, str]]:
 
 @pytest.fixture(scope="module")
 def over_vpn(cluster: Lab, place: Path) -> str:
-    """Return the option for a Cluster file as in docs/addresses.md: only SSH uses the public addresses."""
+    """Return the option for a Cluster file as in docs/pod-network.md: only SSH uses the public addresses."""
     key = workstation.variables(cluster)["cp-1"]["ansible_ssh_private_key_file"]
     hosts = [
         {

@@ -66,13 +66,9 @@ def require_three_etcd_members(reader: Reader) -> None:
     assert list(found.values()) == [True] * 3 and found.keys() <= set(nodes(reader))
 
 
-def test_create(reader: Reader) -> None:
+def test_create_and_verify(reader: Reader) -> None:
     reader.follow("quick-start.md")
     assert nodes(reader) == ["node-1", "node-2", "node-3"]
-
-
-def test_verify(reader: Reader) -> None:
-    reader.follow("verify.md")
     assert "kubeboot-verify" not in reader.type("kubectl get namespaces")[1]
 
 

@@ -1,4 +1,4 @@
-"""A new user follows docs/rented-servers.md from an empty server to an HTTPS site, and adds a second server.
+"""A new user follows "Rented servers" in docs/publish.md to an HTTPS site, and adds a second server.
 
 The commands and the provider's firewall come from that page. Pebble stands in for Let's Encrypt.
 """
@@ -19,7 +19,7 @@ from tests.e2e.support.new_user import User
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, addons=True)]
 
-PAGE = (TOP / "docs/rented-servers.md").read_text()
+PAGE = (TOP / "docs/publish.md").read_text().partition("## Rented servers\n")[2]
 HOST = "web.example.com"
 PRELUDE = "set -e; export KUBEBOOT_BUNDLE=~/bundle KUBEBOOT_ACCEPT_NEW_HOST_KEYS=true"
 """The lab has no internet access, and no terminal on which to confirm a host key."""

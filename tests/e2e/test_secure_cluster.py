@@ -182,7 +182,8 @@ def test_an_ingress_policy_controls_which_pods_reach_the_server(cp: Machine) -> 
 
 
 def test_the_documented_policy_lets_an_api_server_reach_pods_on_other_machines(cp: Machine) -> None:
-    [script] = re.findall(r"(?ms)^kubectl apply -f - <<END\n.*?^END$", (TOP / "docs/security.md").read_text())
+    page = (TOP / "docs/pod-network.md").read_text()
+    [script] = re.findall(r"(?ms)^kubectl apply -f - <<END\n.*?^END$", page)
 
     def answers(port: int) -> bool:
         path = f"/api/v1/namespaces/shop/pods/server:{port}/proxy/"

@@ -1,4 +1,4 @@
-"""A new user follows docs/vagrant.md: from a clone to a cluster on two libvirt VMs, each with its own kernel.
+"""A new user follows docs/testing.md: from a clone to a cluster on two libvirt VMs, each with its own kernel.
 
 The VMs use KVM where it works. Emulated, they need two idle cores. Only `tests/run --vm` runs this journey.
 """

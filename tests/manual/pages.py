@@ -15,7 +15,7 @@ import yaml
 TOP = Path(__file__).parents[2]
 README = TOP / "README.md"
 ALL = (README, *sorted((TOP / "docs").glob("*.md")))
-_TASKS = "quick-start verify add-machines ha publish access backup upgrade os repair remove"
+_TASKS = "quick-start add-machines ha publish access backup upgrade os repair remove"
 STORY = tuple(TOP / f"docs/{name}.md" for name in _TASKS.split())
 """Each of these pages continues with the cluster, the files and the variables of the one before it."""
 NETWORK = "10.0.0."

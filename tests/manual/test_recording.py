@@ -31,8 +31,8 @@ def test_a_page_shows_the_transcript(path: Path) -> None:
     assert not pages.parse(page), "UPDATE_GOLDEN would mix simulated output into this page"
 
 
-def test_the_full_transcript_shows_how_kubeboot_was_installed() -> None:
-    assert recording_run.INSTALL in (pages.TOP / "docs/on-machines.md").read_text()
+def test_the_recorded_run_installs_kubeboot_as_the_manual_says() -> None:
+    assert recording_run.INSTALL in (pages.TOP / "docs/install.md").read_text()
 
 
 @pytest.mark.parametrize(

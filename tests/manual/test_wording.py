@@ -47,7 +47,7 @@ def test_a_page_for_users_has_no_jargon(path: Path) -> None:
 
 @pytest.mark.parametrize("term", DEFINED)
 def test_the_glossary_defines_the_term(term: str) -> None:
-    assert f"* **{term.capitalize()}:**" in (pages.TOP / "docs/glossary.md").read_text()
+    assert f"* **{term.capitalize()}:**" in (pages.TOP / "docs/troubleshooting.md").read_text()
 
 
 @pytest.mark.parametrize(

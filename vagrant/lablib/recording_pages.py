@@ -13,7 +13,7 @@ from pathlib import Path
 from lablib.recording_transcript import Entry, Transcript
 
 _TOP = Path(__file__).parents[2]
-PAGES = (_TOP / "README.md", _TOP / "docs/on-machines.md")
+PAGES = (_TOP / "README.md",)
 BLOCK = re.compile(
     r"^(?P<head>(?P<indent> *)<!-- vagrant/record: (?P<brief>brief )?(?P<names>.*) -->\n\s*```text\n)"
     r"(?:.*\n)*?(?= *```$)",

@@ -39,7 +39,7 @@ def _require_empty(lab: machine_state.Lab) -> None:
 
 
 def _install(lab: machine_state.Lab) -> None:
-    """Replace the lab's own launcher by the file that docs/on-machines.md installs."""
+    """Replace the lab's own launcher by the file that docs/install.md installs."""
     say("building kubeboot.pyz")
     tools.run((str(CHECKOUT / ".ci/package"),))
     for machine in (_FIRST, _WORKER):

@@ -76,7 +76,7 @@ class PassFields(ApiStep):
             return Drift(f"pass the fields of {self.addon} to {self.taker}", "change")
         warning = (
             f"no field manager is named for {self.addon}, so another tool can remove only the fields that it"
-            " has applied before; see docs/gitops.md"
+            " has applied before; see docs/writing-addons.md#field-managers"
         )
         return Drift(f"release the fields of {self.addon}", "change", warning=warning)
 

@@ -160,7 +160,7 @@ def test_doctor_reports_broken_policy_enforcement(runs: bool, rules: bool, answe
     assert list(network.network_policies(dataclasses.replace(patient, spec=OFF))) == []
 
 
-PAGE = Path(__file__).parents[3] / "docs" / "security.md"
+PAGE = Path(__file__).parents[3] / "docs" / "pod-network.md"
 
 
 @pytest.mark.needs("linux")

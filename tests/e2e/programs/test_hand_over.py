@@ -1,4 +1,4 @@
-"""The commands of docs/gitops.md hand addons over on a real API server, to the real kubectl and Helm."""
+"""The commands of docs/writing-addons.md hand addons over on a real API server, to kubectl and Helm."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from tests.e2e.support.harness import TOP
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 
-PAGE = (TOP / "docs/gitops.md").read_text()
+PAGE = (TOP / "docs/writing-addons.md").read_text()
 NAME, FILE = "metrics-server", Path("metrics-server.yaml")
 DEPLOYMENT = ("apps/v1", "Deployment", NAME, "kube-system")
 REPOSITORY = f"{NAME} --repo https://kubernetes-sigs.github.io/{NAME}"
