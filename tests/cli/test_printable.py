@@ -171,7 +171,7 @@ _WRITERS = {
     "cli/console.py": "renders all text",
     "cli/prompt.py": "renders the question for getpass",
     "cli/output/live.py": "renders its lines and rows",
-    "log.py": "escapes each record",
+    "base/log.py": "escapes each record",
     "cli/app.py": "only asks whether stdout has failed",
     "cli/commands/exec.py": "the output of the user's command",
     "cli/commands/ssh.py": "the output of the user's command",

@@ -31,7 +31,7 @@ from kubeboot.host.local import LocalHost
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.objects import cluster
 from kubeboot.operations.etcd import member as etcd_member
-from kubeboot.operations.setup import init, join, local_revival
+from kubeboot.operations.setup import check_machine, init, join, local_revival
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes import tls
 from tests.fakes.etcd import FakeEtcd, member
@@ -109,10 +109,12 @@ def _here(world: World, checked: bool = False) -> Iterator[None]:
         stack.enter_context(mock.patch.object(endpoint_check, "check", return_value=""))
         escape = AssertionError("a module that is not patched here would change the real machine")
         stack.enter_context(mock.patch.object(LocalHost, "__init__", side_effect=escape))
-        for module in (init, join, etcd_member, local_revival, open_firewalls, preflight):
+        for module in (init, join, etcd_member, local_revival, open_firewalls):
             stack.enter_context(mock.patch.object(module, "LocalView", view))
             stack.enter_context(mock.patch.object(module, "LocalHost", host))
         for where, name, stand_in in (
+            (check_machine, "LocalView", view),
+            (preflight, "LocalHost", host),
             (cluster_access, "lazy_api", lambda *given, **more: world.api),
             (own_cluster, "connect_api", lambda *given: world.api),
             (artifact_source, "select", lambda *given, **more: FakeSource()),

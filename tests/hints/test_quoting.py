@@ -16,6 +16,7 @@ EXCEPTIONS = {
     "a message names a flag and its value, and proposes no command": (
         "cli/backup_options.py path",
         "cli/commands/join.py name",
+        "cli/help_layout.py flag",
         "cli/secret_options.py path",
         "config/rules/control_plane.py argument.value",
         "operations/adopt/comparison/kubelets.py value",
@@ -52,7 +53,7 @@ SCRIPTS = (
     "host/ssh/exec.py",
     "host/ssh/interactive/terminal.py",
     "inventory/ansible.py",
-    "quoting.py",
+    "base/quoting.py",
 )
 """The modules that use `shlex` for commands that are run. A placeholder would be wrong in those."""
 
