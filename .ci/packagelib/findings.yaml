@@ -25,7 +25,7 @@
       Fapolicyd: fapolicyd would block the programs that kubeboot installs.
       AppArmor: AppArmor is enabled without `apparmor_parser`, so containers run unconfined.
       AppArmorCurl: AppArmor keeps curl from reaching the runtime, saving downloads or uploading snapshots.
-      Unchecked-…: This check could not run, usually for lack of root or SSH access, or because an external etcd does not respond.
+      Unchecked-…: This check could not run, usually for lack of root or SSH access, or because an external etcd does not respond. It is an error if it leaves open whether a new machine's ports are free, whether another installer uses the machine, or whether an external etcd holds another cluster.
     Tools and kernel:
       FileExisting-…: This [required program](node.md#packages) is not on the PATH.
       Package-…: A pool lists this package, which is not installed.

@@ -54,7 +54,7 @@ reasons:
     KB_FAILPOINT: A test failure was injected.
   The machine:
     KB_PREFLIGHT: The machine failed [preflight](node.md#preflight), or has no [supported Python](install.md#which-python).
-    KB_PACKAGES: The package manager failed, or a repository could not be refreshed.
+    KB_PACKAGES: The package manager failed, or a repository could not be refreshed. If an update has broken sshd, use the machine's console.
     KB_KUBELET_CHECKPOINT: A running kubelet would get other [CPU or memory manager settings](changing.md#cpu-and-memory-managers) without a drain.
     KB_KUBELET_FLAGS: The kubelet ignores `kubeadm-flags.env`, because of SELinux or an overriding file.
     KB_BLOCKED: You must remove an obstacle manually; the message identifies it.
@@ -80,7 +80,7 @@ reasons:
     KB_ROLE: This cluster does not use dedicated load balancers.
     KB_RUNTIME: The [external runtime](software.md#other-container-runtimes) does not respond, cannot pull an image, or differs from the recorded one.
     KB_RESET_LEFT: A mount or open file prevented a removal.
-    KB_UNMOUNT: A writable network or block volume [could not be unmounted](remove.md#volumes).
+    KB_UNMOUNT: A writable network or block volume [could not be unmounted](remove.md#volumes). The pods are stopped, but the Node is not deleted.
     KB_FAILED: A step failed for another reason.
     KB_LIMIT: The system ran out of memory, threads or file descriptors.
     KB_BUG: kubeboot has a bug. Please [report it](contributing.md#report-a-bug).
@@ -118,7 +118,7 @@ reasons:
     KB_WORKLOAD: A workload did not recover after a machine, or another Node failed. See [applications](applications.md#if-a-workload-does-not-recover).
     KB_HEALTH_CHECK: A health check did not succeed, so the next machine was not changed; or the run lacks the command of [a pool's check](pools.md#maintenance).
     KB_VOLUMES_IN_USE: The machine being removed has a silent kubelet and attached volumes, but is still running.
-    KB_LOCAL_VOLUMES: The machine being removed holds local volumes that are in use.
+    KB_LOCAL_VOLUMES: The machine being removed holds local volumes that are in use. If you accept their loss, the data stays on its disk.
     KB_NOT_KUBEBOOT: Another installer created this cluster, or kubeboot's records are missing. See [adoption](adopt.md).
     KB_CLUSTER_CONFIG: The stored configuration is lost, or from an incompatible kubeboot.
   The API and etcd:
@@ -129,7 +129,7 @@ reasons:
     KB_ETCD_UNAVAILABLE: etcd has no quorum. Start its members, or [recover](restore.md#recover-a-lost-quorum).
     KB_ETCD_QUORUM: The change would break etcd's quorum.
     KB_ETCD_UNHEALTHY: etcd accepts no new member while another is down.
-    KB_ETCD_REMOVED: The local data belongs to a member that was removed, or dropped by a restore or recovery.
+    KB_ETCD_REMOVED: The local data belongs to a member that was removed, or dropped by a restore or recovery. For a dropped member, run `etcd set-aside` there, and then `up`.
     KB_ETCD_DISPUTED: The machines [hold different etcd clusters](repair.md#two-clusters). Reset none of them.
     KB_ETCD_UNREAD: "etcd is stopped, and a member that cannot be read [may hold a restore](repair.md#if-the-api-is-down). Or a member did not answer, and changed its file during every read: run the command again."
     KB_ETCD_DATA_MISSING: etcd's data is [lost, not mounted, or outdated](troubleshooting.md#etcd-waits-for-its-data).

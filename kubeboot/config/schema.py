@@ -113,7 +113,7 @@ def _describe(model: str, properties: dict[str, Any], new: ClusterSpec) -> None:
 DESCRIPTIONS: Mapping[str, str] = {
     "ClusterSpec.clusterID": "the ID of this file's cluster, or of one that this cluster has replaced",
     "ClusterSpec.complete": "let `up` undo the settings that an earlier complete file has set and this one "
-    "omits; see [changing.md](changing.md#complete-files)",
+    "omits; only `up` and `plan` read this field; see [changing.md](changing.md#complete-files)",
     "ClusterSpec.clusterName": "the cluster's name in certificates and kubeconfigs",
     "ClusterSpec.kubernetesVersion": "the Kubernetes version; a minor version such as `1.37` means its "
     "pinned release",
@@ -170,7 +170,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "or 80 for WireGuard",
     "Networking.encryption": "how flannel encrypts pod traffic between Nodes; change it with `kubeboot up`",
     "Networking.restrictPorts": "accept traffic to unauthenticated internal ports only from the cluster's "
-    "Nodes and pods; unless it is set, an older or adopted cluster restricts only VXLAN",
+    "Nodes and pods; unless it is set, an older or adopted cluster restricts only VXLAN; "
+    "`false` also opens that",
     "Networking.restrictMetrics": "let `restrictPorts` also cover the metrics of etcd and kube-proxy; an "
     "existing cluster needs it set explicitly",
     "Networking.restrictVxlan": "restrict UDP 8472 of a pod network that you install, unless "
@@ -180,11 +181,12 @@ DESCRIPTIONS: Mapping[str, str] = {
     "default on those whose [user data has secrets](cloud-init.md#the-metadata-service)",
     "Networking.metadataAddresses": "the IP addresses of the metadata service; by default those of the "
     "common clouds",
-    "Networking.trustedRanges": "further ranges that may reach the restricted ports, in CIDR notation",
+    "Networking.trustedRanges": "further ranges that may reach the restricted ports, in CIDR notation; "
+    "with your own pod network, or Cilium's native routing, `podSubnet` may too",
     "ClusterSpec.ssh": "SSH settings for all `hosts`",
     "SshDefaults.user": "the user to log in as",
     "SshDefaults.port": "SSH port",
-    "SshDefaults.keyFile": "private key",
+    "SshDefaults.keyFile": "private key; `--from` looks for a relative path in the working directory",
     "SshDefaults.jump": "the jump hosts",
     "SshDefaults.options": "options of ssh_config",
     "ClusterSpec.hosts": "the cluster's machines, if there is no Ansible inventory",
@@ -215,7 +217,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Pool.labels": "labels of the pool's Nodes",
     "Pool.taints": "taints of the pool's Nodes, in addition to those of their role",
     "Pool.maxUnavailable": "how many of the pool's machines maintenance disrupts at once: a number or a "
-    "percentage",
+    "percentage, which is at least one machine",
     "Pool.healthCheck": "a shell command that must succeed before each of the pool's machines is disrupted",
     "MachineFile.path": "the absolute path on the machine",
     "MachineFile.content": "the file's text, which is not secret",
@@ -223,7 +225,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "MachineFile.fromEnv": "a variable on the workstation with the content, which is secret",
     "MachineFile.mode": 'the permissions; default: `"0644"` for `content`, and otherwise `"0600"`',
     "MachineFile.owner": "the user and group",
-    "MachineFile.restart": "a systemd unit to restart when the file changes",
+    "MachineFile.restart": "a systemd unit to restart when the file changes, unless it is stopped",
     "SshOptions.host": "name or address to connect to; default: `address`, else the name",
     "SshOptions.user": "the user to log in as; users other than root need sudo",
     "SshOptions.port": "SSH port",
@@ -257,8 +259,10 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Snapshots.schedule": "the schedule, in CronJob syntax and in UTC",
     "Snapshots.keep": "the number of snapshots that each machine keeps",
     "Snapshots.maxAgeDays": "delete snapshots older than this, except for the newest; 0: no age limit",
-    "Snapshots.directory": "the directory for snapshots on each machine",
-    "Snapshots.recipients": "age or SSH public keys; each snapshot then becomes a complete, encrypted backup",
+    "Snapshots.directory": "the directory for snapshots on each machine; after a change, earlier snapshots "
+    "stay in the old one",
+    "Snapshots.recipients": "age or SSH public keys; each snapshot then becomes a complete, encrypted "
+    "backup, and `backup create` needs no passphrase",
     "Etcd.defragmentation": "automatic defragmentation",
     "Defragmentation.enabled": "whether members are defragmented automatically",
     "Defragmentation.schedule": "the schedule for checking reclaimable space, in CronJob syntax and in UTC",
@@ -286,10 +290,12 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Certificates.validityDays": "the validity period of certificates",
     "Certificates.caValidityDays": "the validity period of CA certificates",
     "Artifacts.bundle": "a bundle with all artifacts; nothing is downloaded",
-    "Artifacts.bundleKeyFile": "a file with SSH public keys, one of which must have signed the bundle",
+    "Artifacts.bundleKeyFile": "a file with SSH public keys, one of which must have signed the bundle; "
+    "without a bundle, kubeboot warns and downloads as usual",
     "Artifacts.directory": "a directory with all artifacts",
     "Artifacts.imageRepository": "the repository of the Kubernetes images",
-    "Artifacts.versions": "maps a pinned project, such as `runc`, to the version to use instead",
+    "Artifacts.versions": "maps a pinned project other than Kubernetes and Cilium, such as `runc`, to the "
+    "version to use instead; it stays, even in upgrades, until you set it to `null`",
     "Artifacts.mirrors": "maps a URL prefix to its mirrors, which are tried in order",
     "Artifacts.caFile": "additional CAs for downloads",
     "Artifacts.credentialsFile": "a file with passwords for downloads",
@@ -342,7 +348,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "OidcIssuer.requiredClaims": "claims that must have these values",
     "OidcIssuer.certificateAuthority": "the issuer's CA as PEM text; by default the machine's CAs",
     "OidcIssuer.discoveryURL": "the discovery document, if it is not below `issuerURL`",
-    "Dns.managed": "false: kubeboot neither installs nor upgrades CoreDNS, and the other fields are unused",
+    "Dns.managed": "false: kubeboot neither installs nor upgrades CoreDNS, and the other fields are unused; "
+    "cannot be changed later",
     "Dns.replicas": "number of pods",
     "Dns.upstream": "addresses of name servers for all other names; by default those of the machine",
     "Dns.wildcardDomains": "whether pods get [search domains with a wildcard](pod-network.md#search-domains);"
@@ -352,7 +359,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "NetworkPolicies.enforced": "whether kubeboot enforces NetworkPolicies; set it to false if another "
     "component does; false by default in a new cluster with `podNetwork: none`",
     "NetworkPolicies.whenDown": "whether new connections are refused, or allowed regardless of the policies, "
-    "while the policy enforcer is down",
+    "while the policy enforcer is down; existing connections continue",
     "Containerd.httpProxy": "proxy for http://",
     "Containerd.httpsProxy": "proxy for https://",
     "Containerd.noProxy": "names, addresses and ranges that bypass the proxy, besides the cluster's own",
