@@ -19,6 +19,7 @@ INIT = Entry(
     "sudo kubeboot init",
     ["warning: cp-1: Resolver: a", "✓ etcd", "done in 1.0s", "", "the cluster is ready", "", "b"],
 )
+_LAB_WARNING = re.compile(r"warning: (.*: )?(CgroupV1|Resolver): ")
 _PROGRESS = re.compile(rf"[….] waiting |[✓*] ({'|'.join(phase.title for phase in brief.PHASES)})  ")
 """Timing decides which waits and phases get a line. A phase with an outdated title does not match."""
 
@@ -35,22 +36,15 @@ def test_the_recorded_run_installs_kubeboot_as_the_manual_says() -> None:
     assert recording_run.INSTALL in (pages.TOP / "docs/install.md").read_text()
 
 
-@pytest.mark.parametrize(
-    ("names", "expected"),
-    [
-        ("init", "…|✓ etcd|done in 1.0s||the cluster is ready||b"),
-        ("brief init", "…|done in 1.0s||the cluster is ready|…"),
-    ],
-)
-def test_omitted_lines_are_marked(names: str, expected: str) -> None:
-    block, lines = BLOCK.replace("init", names), ("cp-1$ sudo kubeboot init", *expected.split("|"))
+def test_omitted_lines_are_marked() -> None:
+    lines = ("cp-1$ sudo kubeboot init", "…", "done in 1.0s", "", "the cluster is ready", "…")
     text = "".join(f"    {line}".rstrip() + "\n" for line in lines)
-    assert recording_pages.filled(block.format("    old\n"), {"init": INIT}) == block.format(text)
+    assert recording_pages.filled(BLOCK.format("    old\n"), {"init": INIT}) == BLOCK.format(text)
 
 
 def messages(lines: list[str]) -> list[str]:
     """Return the lines without what depends on the machines: waits, phases, numbers, secrets and order."""
-    kept = (line for line in lines if not (recording_pages.LAB_WARNING.match(line) or _PROGRESS.match(line)))
+    kept = (line for line in lines if not (_LAB_WARNING.match(line) or _PROGRESS.match(line)))
     plain = (outputs.masked(re.sub(r"(--token |sha256:)\S+", r"\1", line)) for line in kept)
     return sorted(re.sub(r"(?<![v\d.])\d[\d.]*", "0", line).replace("·", "-") for line in plain)
 

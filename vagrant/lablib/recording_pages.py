@@ -1,6 +1,6 @@
 """Fills the blocks that follow a comment such as `<!-- vagrant/record: init join -->` from a transcript.
 
-The comment names the transcript's entries. With `brief` before them, the block shows only their results.
+The comment names the transcript's entries. Of kubeboot's output, the block shows only the results.
 """
 
 from __future__ import annotations
@@ -15,11 +15,10 @@ from lablib.recording_transcript import Entry, Transcript
 _TOP = Path(__file__).parents[2]
 PAGES = (_TOP / "README.md",)
 BLOCK = re.compile(
-    r"^(?P<head>(?P<indent> *)<!-- vagrant/record: (?P<brief>brief )?(?P<names>.*) -->\n\s*```text\n)"
+    r"^(?P<head>(?P<indent> *)<!-- vagrant/record: (?P<names>.*) -->\n\s*```text\n)"
     r"(?:.*\n)*?(?= *```$)",
     re.MULTILINE,
 )
-LAB_WARNING = re.compile(r"warning: (.*: )?(CgroupV1|Resolver): ")
 _RESULT = re.compile(
     r"done in |the cluster is |to add a machine|\(the token |kubeboot join |\S+ is a node of "
 )
@@ -30,18 +29,17 @@ def filled(page: str, transcript: Transcript) -> str:
 
     def fill(block: re.Match[str]) -> str:
         entries = (transcript[name] for name in block["names"].split())
-        lines = (line for entry in entries for line in _shown(entry, is_brief=bool(block["brief"])))
+        lines = (line for entry in entries for line in _shown(entry))
         return block["head"] + "".join(f"{block['indent']}{line}".rstrip() + "\n" for line in lines)
 
     return BLOCK.sub(fill, page)
 
 
-def _shown(entry: Entry, *, is_brief: bool) -> Iterator[str]:
+def _shown(entry: Entry) -> Iterator[str]:
     """Yield the command and its output, with one `…` for each run of omitted lines."""
-    only_results = is_brief and entry.command.startswith("sudo kubeboot ")
 
     def is_kept(line: str) -> bool:
-        return bool(_RESULT.match(line)) if only_results else not LAB_WARNING.match(line)
+        return not entry.command.startswith("sudo kubeboot ") or bool(_RESULT.match(line))
 
     yield f"{entry.machine}$ {entry.command}"
     for kept, group in itertools.groupby(entry.output, is_kept):
