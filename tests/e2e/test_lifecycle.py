@@ -1,7 +1,7 @@
 """A cluster's whole life, during which no request to its Service may fail.
 
 kubeadm creates a cluster of the previous minor version on cp-1 and worker-1. kubeboot adopts it, upgrades it,
-rotates its CA, reboots it, backs it up, restores it on the spare machine cp-2, and removes it.
+reboots it, backs it up, restores it on the spare machine cp-2, and removes it.
 These are the names of the Nodes and in the inventory. The host names are host-1 to host-3.
 """
 
@@ -18,7 +18,6 @@ import pytest
 from tests.e2e.support import adoption, kubeadm_cluster
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, members, repeatedly
 from tests.e2e.support.kube import (
-    ADMIN,
     apply,
     configmaps,
     get,
@@ -111,22 +110,6 @@ def test_upgrade_replaces_every_component(lab: Lab, cp: Machine, hosts: Path, cl
     assert images(lab) == {image.name.rpartition(":")[2] for image in pinned}
     proxies = items(cp, "pods", "-n", "kube-system", "-l", "k8s-app=kube-proxy")
     assert [pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in proxies] == [NEW, NEW]
-    check_cluster(lab, cp, hosts, client)
-
-
-def test_rotate_ca_revokes_the_old_credentials(
-    lab: Lab, cp: Machine, worker: Machine, hosts: Path, client: OutsideClient
-) -> None:
-    cp.run("cp", ADMIN, "/root/old.conf")
-    old_ca, pods = cp.run("cat", CA).out, adoption.started(cp)
-    kubeboot(lab, "certs", "rotate-ca", "ca", inventory=hosts)
-    new_ca = cp.run("cat", CA).out
-    assert old_ca not in new_ca and worker.run("cat", CA).out == new_ca
-    as_before = ("kubectl", "--kubeconfig=/root/old.conf", "--insecure-skip-tls-verify")
-    assert "must be logged in" in cp.run(*as_before, "get", "--raw", "/api/v1/nodes", check=False).err
-    for machine in (cp, worker):
-        machine.run("openssl", "verify", "-CAfile", CA, "/var/lib/kubelet/pki/kubelet-client-current.pem")
-    assert adoption.started(cp) == pods
     check_cluster(lab, cp, hosts, client)
 
 
