@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import argparse
-import contextlib
 import dataclasses
-import itertools
 import json
 import signal
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from tests.bench import commands_cases, commands_lab, machines
-from tests.bench.commands_cases import CASES, JOIN, RELEASE, Results, Sample
+from tests.bench.commands_cases import CASES, JOIN, RELEASE, Sample
 from tests.bench.commands_lab import Workstation
 from tests.bench.machines import CURRENT, say
 from tests.e2e.support import earlier
@@ -27,20 +25,20 @@ def main(argv: Sequence[str]) -> int:
     given = _parse(argv)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # the machines are removed on exit
     trees = {CURRENT: machines.TOP, given.against: earlier.source(given.against)}
-    workers = _MACHINES - given.control_planes
-    with contextlib.ExitStack() as stack:
-        workstations = {}
-        for commit, tree in trees.items():
-            say(f"{commit}: creating its cluster")
-            purpose = f"commands{len(workstations)}"
-            lab = stack.enter_context(machines.booted(workers, purpose, given.control_planes, tree))
-            home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            workstations[commit] = Workstation(home, lab, tree)
-            workstations[commit].install()
-            workstations[commit].create_cluster(given.addons)
-        distant = workstations if given.round_trips else {}
-        round_trips = {commit: each.count_round_trips(CASES["plan"], 3) for commit, each in distant.items()}
-        found = measure(workstations, [name for name in given.only if name != JOIN or workers], given.samples)
+    found, round_trips, workers = {}, {}, _MACHINES - given.control_planes
+    for commit, tree in trees.items():
+        say(f"{commit}:")
+        with (
+            machines.booted(workers, "commands", given.control_planes, tree) as lab,
+            tempfile.TemporaryDirectory() as home,
+        ):
+            workstation = Workstation(Path(home), lab, tree)
+            workstation.install()
+            workstation.create_cluster(given.addons)
+            if given.round_trips:
+                round_trips[commit] = workstation.count_round_trips(CASES["plan"], 3)
+            names = [name for name in given.only if name != JOIN or workers]
+            found[commit] = measure(workstation, names, given.samples)
     large = {commit: commands_lab.simulate(tree, _LARGE) for commit, tree in trees.items() if given.large}
     rows = list(commands_cases.rows(found, given.against))
     print(machines.processor_name(), *commands_cases.table(rows, given.against), sep="\n")
@@ -67,17 +65,13 @@ def _parse(argv: Sequence[str]) -> argparse.Namespace:
     return parser.parse_args(argv)
 
 
-def measure(workstations: Mapping[str, Workstation], names: Sequence[str], samples: int) -> Results:
-    """Let the commits take turns, because the speed of a virtual computer drifts by half within minutes."""
-    found: dict[str, dict[str, list[Sample]]] = {commit: {} for commit in workstations}
+def measure(workstation: Workstation, names: Sequence[str], samples: int) -> dict[str, list[Sample]]:
+    """Time the cases that this commit has, each after one run that fills the caches of the system."""
+    found = {}
     for name, case in CASES.items():
-        commits = [each for each in workstations if name in names and (each == CURRENT or not case.is_new)]
-        for commit in commits:
-            workstations[commit].time(case)  # This fills the caches of the system.
-        for _, commit in itertools.product(range(samples), commits):
-            found[commit].setdefault(name, []).append(workstations[commit].time(case))
-        for commit in commits:
-            say(f"{name}, {commit}: {[each.seconds for each in found[commit][name]]}, load {machines.load()}")
-    for _, commit in itertools.product(range(min(samples, 3) if JOIN in names else 0), workstations):
-        found[commit].setdefault(JOIN, []).append(workstations[commit].time_join())
+        if name in names and (workstation.tree == machines.TOP or not case.is_new):
+            found[name] = [workstation.time(case) for _ in range(samples + 1)][1:]
+            say(f"  {name}: {[each.seconds for each in found[name]]}, load {machines.load()}")
+    if JOIN in names:
+        found[JOIN] = [workstation.time_join() for _ in range(min(samples, 3))]
     return found
