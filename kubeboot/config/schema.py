@@ -186,7 +186,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "ClusterSpec.ssh": "SSH settings for all `hosts`",
     "SshDefaults.user": "the user to log in as",
     "SshDefaults.port": "SSH port",
-    "SshDefaults.keyFile": "private key; `--from` looks for a relative path in the working directory",
+    "SshDefaults.keyFile": "private key; `kubeboot up --from HOST` resolves it in the working directory",
     "SshDefaults.jump": "the jump hosts",
     "SshDefaults.options": "options of ssh_config",
     "ClusterSpec.hosts": "the cluster's machines, if there is no Ansible inventory",
