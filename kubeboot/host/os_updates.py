@@ -84,9 +84,7 @@ def upgrade(manager: PackageManager) -> Command:
 
 def reboot_reasons(root: str = "") -> Query[tuple[str, ...]]:
     """Query why the machine needs a reboot."""
-    from kubeboot.base import (
-        templating,  # jinja2 is slow to import, and most commands on a host need no template
-    )
+    from kubeboot.base import templating  # jinja2 is slow to import, and few commands on a host need it
 
     script = templating.read("os/reboot-reasons.sh") + 'reboot_reasons "$1"'
     return Query(sh("reboot reasons", script, root), lambda out: tuple(out.decode().splitlines()))

@@ -21,9 +21,8 @@ def run_preflight(spec: ClusterSpec, ignored: frozenset[str]) -> tuple[tuple[Fin
     facts = host.facts()
     if preflight.lacks_ip(facts):
         selected = checks.CHECKS_WITHOUT_ADDRESS
-        return preflight.run_selected(
-            preflight.without_address(spec, "control_plane", facts, host), selected, ignored
-        ), len(selected)
+        context = preflight.without_address(spec, "control_plane", facts, host)
+        return preflight.run_selected(context, selected, ignored), len(selected)
     member = membership.find(host) if facts.uid == 0 and foreign_cluster.was_set_up(host) else None
     if member is None:
         address = endpoint_network.find_address(spec, host, facts)

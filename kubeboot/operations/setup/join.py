@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.base import errors
+from kubeboot.cluster.etcd import dedicated
 from kubeboot.cluster.etcd import local as etcd_local
 from kubeboot.cluster.machine import (
     affiliation,
@@ -115,11 +116,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     else:
         problem = endpoint_check.check(local_api, machine.host, machine.spec, emit, waits=outcome.changed > 0)
     advice = ": join one more control plane"
-    voters = 0
-    if machine.runs_etcd:
-        from kubeboot.cluster.etcd import dedicated  # slow, and Python 3.11 has no lazy imports
-
-        voters = dedicated.warn_if_even(access.etcd, emit, advice)
+    voters = dedicated.warn_if_even(access.etcd, emit, advice) if machine.runs_etcd else 0
     has_node = options.role != "load_balancer"
     return JoinResult(
         outcome.changed,
