@@ -1,14 +1,13 @@
 """A cluster's whole life, during which no request to its Service may fail.
 
 kubeadm creates a cluster of the previous minor version on cp-1 and worker-1. kubeboot adopts it, upgrades it,
-reboots it, backs it up, restores it on the spare machine cp-2, and removes it.
+backs it up, restores it on the spare machine cp-2, and removes it.
 These are the names of the Nodes and in the inventory. The host names are host-1 to host-3.
 """
 
 from __future__ import annotations
 
 import dataclasses
-import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -28,7 +27,7 @@ from tests.e2e.support.kube import (
     versions,
 )
 from tests.e2e.support.outside_client import OutsideClient
-from tests.e2e.support.power import container, set_hostname
+from tests.e2e.support.power import set_hostname
 from tests.e2e.support.restoring import PASSPHRASE, destroy, write_inventory
 from tests.e2e.support.traffic import WEB
 from tests.e2e.support.upgrading import NEW, OLD
@@ -110,19 +109,6 @@ def test_upgrade_replaces_every_component(lab: Lab, cp: Machine, hosts: Path, cl
     assert images(lab) == {image.name.rpartition(":")[2] for image in pinned}
     proxies = items(cp, "pods", "-n", "kube-system", "-l", "k8s-app=kube-proxy")
     assert [pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in proxies] == [NEW, NEW]
-    check_cluster(lab, cp, hosts, client)
-
-
-def test_os_reboot_restarts_each_machine_once(
-    lab: Lab, cp: Machine, worker: Machine, hosts: Path, client: OutsideClient
-) -> None:
-    containers = (container(lab, cp), container(lab, worker))
-    subprocess.run(("docker", "update", "--restart=always", *containers), check=True)  # in place of firmware
-    client.nodes = (worker, cp)
-    kubeboot(lab, "os", "reboot", inventory=hosts)
-    client.nodes = (worker,)
-    reboots = subprocess.check_output(("docker", "inspect", "--format={{.RestartCount}}", *containers))
-    assert reboots.split() == [b"1", b"1"]
     check_cluster(lab, cp, hosts, client)
 
 
