@@ -1,3 +1,3 @@
 """Provision and bootstrap highly available Kubernetes clusters."""
 
-__version__ = "1.4.0"
+__version__ = "2.0.0"

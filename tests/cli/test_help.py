@@ -136,9 +136,9 @@ def test_completion_completes_a_command_name() -> None:
 
 
 def test_version() -> None:
-    assert run("--version").out == "kubeboot 1.4.0\n"
+    assert run("--version").out == "kubeboot 2.0.0\n"
     assert run("version").out.startswith(
-        "kubeboot 1.4.0 (Kubernetes v1.33.x, v1.34.x, v1.35.x, v1.36.x, v1.37.x and v1.38.x; Python 3"
+        "kubeboot 2.0.0 (Kubernetes v1.33.x, v1.34.x, v1.35.x, v1.36.x, v1.37.x and v1.38.x; Python 3"
     )
     found = json.loads(run("version", "-o", "json").out)
     assert (found["apiVersion"], found["kind"]) == ("kubeboot.io/v1alpha1", "Version")
