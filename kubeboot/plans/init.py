@@ -165,5 +165,5 @@ def _after_components(spec: ClusterSpec, steps: Iterable[Step]) -> Iterator[Step
     needed = network.before_ready & planned if spec.networking.traits.addon else network.before_ready
     before_ready = _BEFORE_NODE_READY | needed
     for step in steps:
-        required = before_ready if step.id == "node/ready" else frozenset()
-        yield dataclasses.replace(step, requires=step.requires | required)
+        is_ready = step.id == "node/ready"
+        yield dataclasses.replace(step, requires=step.requires | before_ready) if is_ready else step

@@ -59,7 +59,9 @@ class Hooks:
         """Return the plan with the hooks `before` ahead of all its steps, and the hooks `after` last."""
         first = tuple(self._steps(before, machine, on, frozenset()))
         refs = frozenset(_ref(step) for step in first)
-        steps = tuple(dataclasses.replace(step, requires=step.requires | refs) for step in plan.steps)
+        steps = plan.steps
+        if refs:
+            steps = tuple(dataclasses.replace(step, requires=step.requires | refs) for step in steps)
         last = tuple(self._steps(after, machine, on, frozenset(_ref(step) for step in steps)))
         roles = {on: "", **plan.roles}
         return dataclasses.replace(plan, steps=(*first, *steps, *last), roles=roles) if plan.steps else plan
