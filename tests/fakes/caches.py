@@ -11,6 +11,7 @@ import pytest
 
 from kubeboot.base import templating, yaml_text
 from kubeboot.components.control_plane import static_pod
+from kubeboot.engine import journal
 from kubeboot.migrations import former_wording
 from kubeboot.pki import inspect, pem
 
@@ -37,6 +38,8 @@ _CACHED = (
     (templating, "read", _cache),
     (static_pod, "hide_values", _cache),
     (former_wording, "canonical", _cache),
+    (journal, "_parse", functools.lru_cache(64)),
+    (journal, "_load", functools.lru_cache(8192)),
     (pem, "certificates", _cache),
     (pem, "private_key", _cache),
     (inspect, "is_signed_by", _cache),
