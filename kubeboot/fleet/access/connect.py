@@ -27,6 +27,8 @@ from kubeboot.inventory.model import Machine
 
 MAX_PARALLEL = 128
 """The number of machines changed at once. Reads are limited by the number of connections."""
+MAX_EXAMINED = 16
+"""The number of machines that `read_all` reads at once. An examination has about twenty threads."""
 LOGINS_PER_JUMP_HOST = 4
 """Concurrent logins through one jump host, whose sshd refuses more than ten (MaxStartups)."""
 EARLY_CONNECTIONS = 16
@@ -249,6 +251,19 @@ def map_all(items: Mapping[str, K], work: Callable[[K], T]) -> dict[str, T]:
     if failed:
         raise next(iter(failed.values()))
     return done
+
+
+def read_all(
+    connector: Connector, machines: Iterable[Machine], read: Callable[[ConnectedMachine], T]
+) -> tuple[dict[str, T], dict[str, errors.KubebootError]]:
+    """Call `read` for each machine while its connection is kept. Return results and errors by name."""
+
+    def read_one(entry: Machine) -> T:
+        machine = connector.reuse(entry)
+        with machine.keep_connected():
+            return read(machine)
+
+    return map_parallel({machine.name: machine for machine in machines}, read_one, MAX_EXAMINED)
 
 
 # The workstation needs no route to the cluster: SSH forwards its requests.

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from concurrent.futures import Future
 
-from kubeboot.base import errors
+from kubeboot.base import errors, unknown
 from kubeboot.base.quoting import arg
+from kubeboot.base.unknown import Unknown
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import admin_api
@@ -47,6 +48,14 @@ def read(reached: Sequence[ConnectedMachine], inventory: Inventory, given: Clust
             raise errors.Unreachable(problem)
         found = members.read(api, cluster.cluster_spec(api), plane.view())
     return find(found, inventory.machines, {each.name: each.facts for each in reached}, given)
+
+
+def find_unlisted(
+    connector: Connector, inventory: Inventory, examined: Container[str], given: ClusterSpec
+) -> tuple[Member, ...] | Unknown:
+    """Return the members that the inventory lacks, as an `examined` control plane lists them."""
+    reached = [connector.reuse(machine) for machine in inventory.machines if machine.name in examined]
+    return unknown.attempt(lambda: read(reached, inventory, given))
 
 
 def report(missing: Sequence[Member], inventory: Inventory, emit: Emit) -> None:

@@ -5,9 +5,8 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import re
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.base import errors, read_only, unknown
@@ -30,10 +29,6 @@ from kubeboot.operations.doctor.context import RERUN_COMMANDS, MachineAccess
 from kubeboot.operations.doctor.examination import Diagnosis
 from kubeboot.preflight.model import Finding
 
-T = TypeVar("T")
-
-_PARALLEL = 16
-"""The number of machines that are read at once. Each examination has about twenty threads."""
 _Stored = tuple[Mapping[str, Catalog], Sequence[Object]]
 """The installed artifacts, and the Nodes."""
 _UP = "kubeboot up --config FILE (or -i INVENTORY)"
@@ -57,14 +52,17 @@ def diagnose(
         servers = pool.submit(survey.begin, inventory, connector)
         # During an outage, this waits for the same retry period as the machines' probes.
         stored = pool.submit(_read_cluster, connector, control_planes)
-        done, failed = read_all(connector, machines, lambda machine: _diagnose(machine, spec, stored.result))
+        done, failed = connect.read_all(
+            connector, machines, lambda each: _diagnose(each, spec, stored.result)
+        )
         stored.result()
-        completed, lost = read_all(
+        completed, lost = connect.read_all(
             connector, _choose_for_postponed(machines, done), lambda each: done[each.entry.name].completed()
         )
         done, failed = done | completed, failed | lost
         reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
-        unlisted = find_unlisted(connector, inventory, done, spec) if reaches_api and not limit else ()
+        is_whole = reaches_api and not limit
+        unlisted = left_out.find_unlisted(connector, inventory, done, spec) if is_whole else ()
         verdict = servers.result().report(has_api=reaches_api)
     diagnosis = _combine(machines, done, failed, unlisted)
     findings = (*state_findings.of(verdict), *state_findings.with_safe_hints(diagnosis.findings, verdict))
@@ -157,28 +155,7 @@ def _diagnose(
     return examination.probe(requested, ADMIN_CONF, access)
 
 
-def find_unlisted(
-    connector: connect.Connector, inventory: Inventory, read: Container[str], spec: ClusterSpec
-) -> tuple[Member, ...] | Unknown:
-    """Return the members that the inventory lacks, as a control plane that has been `read` lists them."""
-    reached = [connector.reuse(machine) for machine in inventory.machines if machine.name in read]
-    return unknown.attempt(lambda: left_out.read(reached, inventory, spec))
-
-
 def _not_examined(member: Member) -> Finding:
     message = "the Node is not in the inventory" if member.node else f"the inventory lacks {member.label}"
     hint = "add it to the inventory and run kubeboot up, or run `sudo kubeboot doctor` on it"
     return Finding("NotExamined", message, hint, "warning", member.name)
-
-
-def read_all(
-    connector: connect.Connector,
-    machines: Iterable[Machine],
-    read: Callable[[ConnectedMachine], T],
-) -> tuple[dict[str, T], dict[str, errors.KubebootError]]:
-    def read_one(entry: Machine) -> T:
-        machine = connector.reuse(entry)
-        with machine.keep_connected():
-            return read(machine)
-
-    return connect.map_parallel({machine.name: machine for machine in machines}, read_one, _PARALLEL)

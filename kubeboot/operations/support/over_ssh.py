@@ -12,8 +12,8 @@ from kubeboot.cluster.machine import cluster_access
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connected import ConnectedMachine
+from kubeboot.fleet.discovery import left_out
 from kubeboot.inventory.model import Inventory
-from kubeboot.operations.doctor import over_ssh
 from kubeboot.operations.support import archive
 
 
@@ -28,8 +28,8 @@ def collect_parts(
         return archive.collect_parts(machine.view(), api, at, log.SYSTEM_DIRECTORY)
 
     with connect.Connector(lambda event: None, opener) as connector:
-        done, failed = over_ssh.read_all(connector, inventory.select(limit), collect)
-        unlisted = () if limit else over_ssh.find_unlisted(connector, inventory, done, ClusterSpec())
+        done, failed = connect.read_all(connector, inventory.select(limit), collect)
+        unlisted = () if limit else left_out.find_unlisted(connector, inventory, done, ClusterSpec())
     if failed and not done:
         raise next(iter(failed.values()))
     parts = {f"{name}/{part}": text for name, (own, _) in done.items() for part, text in own.items()}

@@ -23,7 +23,6 @@ from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Login
 from kubeboot.host.ssh.sessions import Pool
 from kubeboot.inventory.model import Machine
-from kubeboot.operations.doctor import over_ssh
 from tests.fakes import ports, ssh_machine, sshd
 from tests.fakes.fleet import role_of
 
@@ -102,7 +101,7 @@ def test_doctor_reads_all_machines_although_its_clients_keep_their_tunnels(site:
                 clients.enter_context(site.talk(host))
             return site.count_connections()
 
-        done, failed = over_ssh.read_all(connector, MACHINES, read)
+        done, failed = connect.read_all(connector, MACHINES, read)
     assert not failed and len(done) == len(MACHINES) and max(done.values()) <= ROOM
 
 
