@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import collections
 import dataclasses
+import functools
 import json
 import re
 from collections.abc import Iterable, Iterator
@@ -37,6 +38,7 @@ def _plain(value: Any) -> Any:
     return [_plain(each) for each in value] if isinstance(value, list) else value
 
 
+@functools.lru_cache(4096)
 def _general(name: str) -> str:
     return _VARIABLE.sub("*", _BY_ORDER.sub("*", name))
 

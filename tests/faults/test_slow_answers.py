@@ -46,17 +46,24 @@ def run(name: str, plan: Plan) -> Outcome:
 
 
 @functools.cache
-def undisturbed(name: str) -> tuple[Plan, Outcome, Outcome]:
+def undisturbed(name: str) -> tuple[Plan, Outcome]:
     plan = Plan()
     first = run(name, plan)
     assert first.code == SCENES[name].code, first.text[-2000:]
-    return plan, first, run(name, Plan())
+    return plan, first
+
+
+@functools.cache
+def repeated(name: str) -> Outcome:
+    return run(name, Plan())
 
 
 def differences(name: str, plan: Plan) -> list[str]:
-    _, first, second = undisturbed(name)
-    outcome = run(name, plan)
-    return outcome.excesses(first) if plan.is_permanent else outcome.differences(first, second)
+    first, outcome = undisturbed(name)[1], run(name, plan)
+    if plan.is_permanent:
+        return outcome.excesses(first)
+    # A second undisturbed run can only excuse differences, so it is needless if there are none.
+    return outcome.differences(first, first) and outcome.differences(first, repeated(name))
 
 
 def single_faults(name: str) -> list[tuple[Call, Fault, bool]]:
@@ -88,7 +95,7 @@ def test_the_first_request_of_every_caller_may_fail(name: str) -> None:
         assert not differences(name, plan), fault
 
 
-@pytest.mark.parametrize("name", SAMPLE)
+@pytest.mark.parametrize("name", [long(name) if name == "up changes etcd" else name for name in SAMPLE])
 def test_a_sample_of_single_faults(name: str) -> None:
     cases = single_faults(name)
     require_harmless(name, random.Random(name).sample(cases, min(len(cases), 2)))  # noqa: S311
