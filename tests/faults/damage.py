@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 
 from tests.fakes.datacentre import disks
 from tests.fakes.datacentre.centre import KILLED
-from tests.fakes.datacentre.clusters import NEW, Cluster, created
+from tests.fakes.datacentre.clusters import NEW, SMALL, Cluster, by_kubeadm, created
 from tests.fakes.datacentre.etcd import DATABASE, LOG
 from tests.fakes.datacentre.machine import Machine
 
@@ -160,8 +160,10 @@ def command_of(history: History) -> str:
 
 
 @functools.cache
-def _count_changes(shape: str, command: str) -> int:
-    return len(created(shape).run(command).require_success().changes)
+def _finished(shape: str, command: str) -> tuple[Cluster, int]:
+    """Return the cluster after the command, and the number of its changes."""
+    cluster = _saved(shape)[0].fork()
+    return cluster, len(cluster.run(command).require_success().changes)
 
 
 @functools.cache
@@ -169,6 +171,23 @@ def _saved(shape: str) -> tuple[Cluster, dict[str, Machine]]:
     """Return a new cluster, and a copy of each member's disk."""
     cluster = created(shape)
     return cluster, {name: disks.save(cluster[name]) for name in members(shape)}
+
+
+def first_disk(shape: str, name: str) -> Machine:
+    """Return a member's disk from before any history."""
+    return _saved(shape)[1][name]
+
+
+@functools.cache
+def _adopted() -> Cluster:
+    cluster = by_kubeadm(SMALL)
+    cluster.run("adopt --yes").require_success()
+    return cluster
+
+
+def adopted() -> Cluster:
+    """Return a small cluster that kubeadm has created, and kubeboot has adopted."""
+    return _adopted().fork()
 
 
 @functools.cache
@@ -181,10 +200,10 @@ def lived(shape: str, history: History) -> Cluster:
     """Return the cluster after its history. It is shared, so fork it."""
     cluster = _saved(shape)[0].fork()
     if history.progress:
-        point = int(history.progress * _count_changes(shape, command_of(history)))
+        point = int(history.progress * _finished(shape, command_of(history))[1])
         assert cluster.run(command_of(history), kill_after=point).code == KILLED
     elif history.kind in ("upgrade", "rotation"):
-        cluster.run(command_of(history)).require_success()
+        cluster = _finished(shape, command_of(history))[0].fork()
     elif history.kind != "none":
         _repair(cluster, history)
     cluster.centre.wait()
@@ -219,7 +238,7 @@ def inflict(cluster: Cluster, case: Case) -> None:
         elif harm.kind == OFF:
             cluster[name].power_off()
         elif harm.kind == ROLLED_BACK:
-            disks.roll_back(cluster.centre, _saved(case.shape)[1][name])
+            disks.roll_back(cluster.centre, first_disk(case.shape, name))
         else:
             _change_files(cluster[name], harm, case)
     cluster.centre.wait()

@@ -12,9 +12,10 @@ import pytest
 
 from kubeboot.components.etcd import data, local_member
 from tests.fakes.datacentre.centre import KILLED
-from tests.fakes.datacentre.clusters import SMALL, STACKED, Cluster, Report, at, created, kill
+from tests.fakes.datacentre.clusters import SMALL, Cluster, Report, at, created, kill
 from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.fakes.datacentre.etcd import Etcd
+from tests.faults.damage import STACKED
 from tests.faults.test_lost_log import DEFAULT, MANIFEST, boots_with_etcd, with_separate_log
 from tests.faults.writer import Writer, quorums
 from tests.variants import long

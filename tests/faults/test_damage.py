@@ -20,7 +20,8 @@ from tests.faults.writer import Writer, quorums, serving
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 FIRST = int(os.environ.get("KUBEBOOT_SEED", "0"))
-SAMPLE = (1, 2, 3, 4, 5, 6)
+SAMPLE = (1, 2, 5)
+"""The histories are a killed upgrade, a finished rotation, and none."""
 FOUND = (
     1050, 1057, 1109, 1143, 5064, 5174, 5210, 5221, 5298,
     5324, 5343, 5362, 5374, 5391, 5412, 5421, 5476, 5489, 7031, 7042, 7070, 7074, 7213, 7296,

@@ -7,11 +7,12 @@ import re
 import pytest
 
 from tests.fakes.datacentre import disks
-from tests.fakes.datacentre.clusters import NEW, STACKED, Cluster, created
+from tests.fakes.datacentre.clusters import NEW, Cluster, created
 from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.fakes.datacentre.etcd import DATABASE, LOG, Etcd
+from tests.fakes.datacentre.machine import Machine
 from tests.fakes.entries import File
-from tests.faults.damage import make_cold
+from tests.faults.damage import STACKED, History, first_disk, lived, make_cold
 from tests.faults.test_lost_log import with_separate_log
 from tests.faults.test_two_clusters import DEDICATED, run
 from tests.variants import long
@@ -59,9 +60,9 @@ def follow(cluster: Cluster, rounds: int = 3) -> None:
 @pytest.mark.parametrize(
     ("origin", "name", "path", "content", "reboots"),
     [
-        (STACKED, "cp-1", DATABASE, None, True),
         (STACKED, "cp-2", LOG, b"garbage", True),
         (STACKED, "cp-1", DATABASE, b"garbage", False),
+        long(STACKED, "cp-1", DATABASE, None, True),
         long(STACKED, "cp-1", "member/wal", None, True),
         long(STACKED, "cp-3", LOG, b"", False),
         long(V1_4, "cp-1", DATABASE, b"garbage", True),
@@ -111,11 +112,19 @@ def test_a_member_that_is_down_for_another_reason_keeps_its_data() -> None:
     assert set(cluster.store.members) == before
 
 
+def require_catching_up(cluster: Cluster, saved: Machine) -> None:
+    cluster.store.ensure("v1", "ConfigMap", {"name": "orders", "namespace": "default"})
+    versions = [cluster.versions(each) for each in ("etcd", "kube-apiserver", "kubelet")]
+    disks.roll_back(cluster.centre, saved)
+    follow(cluster)
+    assert [cluster.versions(each) for each in ("etcd", "kube-apiserver", "kubelet")] == versions
+    require_whole(cluster)
+
+
 @pytest.mark.parametrize(
     ("machines", "name", "upgrades"),
     [
         (STACKED, "cp-3", False),
-        (STACKED, "cp-1", True),
         long(STACKED, "cp-2", True),
         long(STACKED, "cp-3", True),
         long(DEDICATED, "e-2", True),
@@ -127,12 +136,11 @@ def test_a_rolled_back_machine_catches_up(machines: str, name: str, upgrades: bo
     saved = disks.save(cluster[name])
     if upgrades:
         cluster.run(f"upgrade apply {NEW} --yes").require_success()
-    cluster.store.ensure("v1", "ConfigMap", {"name": "orders", "namespace": "default"})
-    versions = [cluster.versions(each) for each in ("etcd", "kube-apiserver", "kubelet")]
-    disks.roll_back(cluster.centre, saved)
-    follow(cluster)
-    assert [cluster.versions(each) for each in ("etcd", "kube-apiserver", "kubelet")] == versions
-    require_whole(cluster)
+    require_catching_up(cluster, saved)
+
+
+def test_a_machine_that_was_rolled_back_to_before_an_upgrade_catches_up() -> None:
+    require_catching_up(lived(STACKED, History("upgrade")).fork(), first_disk(STACKED, "cp-1"))
 
 
 @pytest.mark.long

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import functools
+
 import pytest
 
 from kubeboot.components.etcd import data, local_member
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
-from tests.fakes.datacentre.clusters import SMALL, STACKED, Cluster, at, by_kubeadm, created, kill
+from tests.fakes.datacentre.clusters import SMALL, Cluster, at, created, kill
 from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.datacentre.machine import Machine
+from tests.faults.damage import STACKED, adopted
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -23,6 +26,11 @@ WAL_DIR = {
 
 
 def with_separate_log(machines: str) -> Cluster:
+    return _with_separate_log(machines).fork()
+
+
+@functools.cache
+def _with_separate_log(machines: str) -> Cluster:
     cluster = Cluster(DataCentre(), machines)
     for name in cluster.names:
         cluster[name].mkdir("/srv/fast")
@@ -64,19 +72,8 @@ def test_the_only_member_waits_for_its_log_until_a_snapshot_is_restored(log_dir:
     assert has_orders(cluster) and cluster["cp-1"].symlinks[data.LINK] == f"{log_dir}/{data.MARKER}"
 
 
-def test_a_member_of_1_4_gets_the_guard_without_a_restart() -> None:
-    cluster = revived(V1_4)
-    report = cluster.run_on("workstation", "up --config cluster.yaml").require_success()
-    assert not report.stopped("etcd")
-    assert not cluster["cp-1"].stat(f"/var/lib/etcd-ssd/member/{data.MARKER}")
-    assert not boots_with_etcd(cluster["cp-1"], lost="/var/lib/etcd-ssd/member/wal")
-    cluster.run_on("workstation", "up --config cluster.yaml").require_success()
-    assert len(cluster.centre.running(Etcd)) == 3
-
-
 def test_an_adopted_member_waits_for_its_log() -> None:
-    cluster = by_kubeadm(SMALL)
-    cluster.run("adopt --yes").require_success()
+    cluster = adopted()
     assert not boots_with_etcd(cluster["cp-1"], lost=DEFAULT)
 
 

@@ -8,11 +8,12 @@ import pytest
 
 from kubeboot.components.etcd import data
 from kubeboot.engine import journal
-from tests.fakes.datacentre.clusters import NEW, SMALL, Cluster, Report, at, by_kubeadm, created, kill
+from tests.fakes.datacentre.clusters import NEW, SMALL, Cluster, Report, at, created, kill
 from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.datacentre.machine import Machine
 from tests.faults import damage
 from tests.faults.damage import COLD, DATA, STACKED, History, make_cold
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -65,8 +66,9 @@ def test_etcd_does_not_start_by_itself_without_its_data() -> None:
     assert not cluster.centre.running(Etcd)
 
 
-@pytest.mark.parametrize("is_of_13", [False, True])
-@pytest.mark.parametrize("is_cold", [False, True])
+@pytest.mark.parametrize(
+    ("is_cold", "is_of_13"), [(False, False), (False, True), (True, True), long(True, False)]
+)
 def test_the_only_control_plane_without_data_needs_a_restore(is_cold: bool, is_of_13: bool) -> None:
     cluster = with_orders(SMALL)
     cluster.run_on("cp-1", "etcd snapshot save saved.db").require_success()
@@ -140,6 +142,7 @@ def test_etcd_init_founds_no_second_cluster() -> None:
     assert cluster.run_on("e-1", "etcd init").last["reason"] == "KB_ETCD_DATA_MISSING"
 
 
+@pytest.mark.long
 def test_two_of_five_members_get_their_data_back() -> None:
     cluster = with_orders("cp-1 e-1 e-2 e-3 e-4 e-5")
     for name in ("e-1", "e-4"):
@@ -148,7 +151,9 @@ def test_two_of_five_members_get_their_data_back() -> None:
     assert has_orders(cluster) and len(cluster.centre.running(Etcd)) == 5
 
 
-@pytest.mark.parametrize("history", [History(), History("recovery", "cp-1"), History("restore", "cp-1")])
+@pytest.mark.parametrize(
+    "history", [History(), long(History("recovery", "cp-1")), History("restore", "cp-1")]
+)
 def test_a_member_that_has_started_empty_is_not_taken_for_a_repaired_one(history: History) -> None:
     cluster = cold(damage.lived(STACKED, history).fork(), "cp-2", "cp-3")
     unseal(cluster["cp-1"])
@@ -159,7 +164,7 @@ def test_a_member_that_has_started_empty_is_not_taken_for_a_repaired_one(history
     assert advises_no_reset(report) and "EtcdDisputed" in cluster.run("doctor").findings
 
 
-@pytest.mark.parametrize("kind", ["recovery", "restore"])
+@pytest.mark.parametrize("kind", ["recovery", long("restore")])
 def test_dropped_members_stay_stopped_until_their_data_is_set_aside(kind: str) -> None:
     cluster = damage.lived(STACKED, History(kind, "cp-2", COLD)).fork()
     cluster["cp-2"].remove(API_SERVER)
@@ -234,8 +239,7 @@ def test_what_another_run_has_stopped_is_not_repaired() -> None:
 
 
 def test_an_adopted_control_plane_without_data_or_history_is_not_new() -> None:
-    cluster = by_kubeadm(SMALL)
-    cluster.run("adopt --yes").require_success()
+    cluster = damage.adopted()
     cold(cluster, "cp-1")
     for path in ("/var/lib/etcd", journal.STATE_DIR, data.DIRECTORY):
         cluster["cp-1"].remove_tree(path)

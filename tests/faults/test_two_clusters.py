@@ -6,10 +6,10 @@ import re
 
 import pytest
 
-from tests.fakes.datacentre.clusters import STACKED, Cluster, created
+from tests.fakes.datacentre.clusters import Cluster, created
 from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.fakes.datacentre.etcd import Etcd
-from tests.faults.damage import make_cold
+from tests.faults.damage import STACKED, make_cold
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]

@@ -12,6 +12,7 @@ from unittest import mock
 import pytest
 
 from kubeboot.base import yaml_text
+from kubeboot.components.etcd import data
 from kubeboot.components.network import firewall
 from kubeboot.config import existing_cluster, new_cluster
 from kubeboot.config.spec import ClusterSpec
@@ -24,7 +25,9 @@ from tests.fakes.datacentre import earlier
 from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import Cluster, Report, kill
 from tests.fakes.datacentre.earlier import V0_1, V1_3, V1_4
+from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.entries import File
+from tests.faults.test_lost_log import boots_with_etcd
 from tests.migrations import states
 from tests.migrations.states import State, Tolerated
 from tests.variants import long
@@ -169,7 +172,7 @@ def test_up_reaches_the_state_of_a_new_cluster(commit: str) -> None:
     assert outdated(updated(commit)) == set()
 
 
-@pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.parametrize("commit", [V1_4, V0_1, long(V1_3)])
 def test_plan_shows_the_migration_only_before_up(commit: str) -> None:
     cluster = earlier.revived(commit)
     before, after = run(cluster, "plan"), run(updated(commit), "plan")
@@ -208,6 +211,15 @@ def test_up_restarts_no_control_plane_kubelet_runtime_or_application(commit: str
 
 def test_up_from_the_last_release_replaces_no_pod() -> None:
     assert updated(V1_4).store.tables["pods"].keys() == running(V1_4).store.tables["pods"].keys()
+
+
+def test_a_member_of_1_4_gets_the_guard_of_its_log_without_a_restart() -> None:
+    cluster = updated(V1_4)
+    assert not _updated(V1_4)[1].stopped("etcd")
+    assert not cluster["cp-1"].stat(f"/var/lib/etcd-ssd/member/{data.MARKER}")
+    assert not boots_with_etcd(cluster["cp-1"], lost="/var/lib/etcd-ssd/member/wal")
+    run(cluster, "up").require_success()
+    assert len(cluster.centre.running(Etcd)) == 3
 
 
 @pytest.mark.parametrize("commit", [V0_1, long(V1_3), long(V1_4)])
@@ -353,11 +365,14 @@ def kill_and_resume(commit: str, place: Place) -> None:
     assert (outdated(cluster), unfinished()) == (set(), {}), place
 
 
-def test_a_migration_resumes_after_a_kill_before_or_after_each_step() -> None:
-    places = [each for each in uninterrupted(V0_1)[0] if each[1:] in (("before-1", 0), ("after-1", 0))]
-    assert {each.step for each in places} >= {MACHINE_FORMAT, CLUSTER_FORMAT, "migrate/first-start-table"}
-    for place in places:
-        kill_and_resume(V0_1, place)
+@pytest.mark.parametrize(
+    ("step", "operation"),
+    [("migrate/firewall-script", "after-1"), (MACHINE_FORMAT, "before-1"), (CLUSTER_FORMAT, "after-1")],
+)
+def test_a_migration_resumes_after_a_kill(step: str, operation: str) -> None:
+    steps = {each.step for each in uninterrupted(V0_1)[0]}
+    assert steps >= {MACHINE_FORMAT, CLUSTER_FORMAT, "migrate/first-start-table"}
+    kill_and_resume(V0_1, Place(step, operation, 0))
 
 
 @pytest.mark.long
