@@ -9,25 +9,29 @@ import pytest
 
 from kubeboot.cli import prompt
 from kubeboot.components.cluster import identity
+from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.earlier import forget_identities
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 with_and_without_ids = pytest.mark.parametrize("has_ids", [True, False], ids=["with-ids", "without-ids"])
+mainly_without_ids = pytest.mark.parametrize("has_ids", [long(True), False], ids=["with-ids", "without-ids"])
 FLEET = "kube-system/kubeboot-fleet"
 SHOP, DEDICATED = "cp-1 w-1", "cp-1 e-1 lb-1 w-1"
 
 
 @functools.cache
-def _created(*clusters: str) -> DataCentre:
-    centre = _created(*clusters[:-1]).fork() if clusters[1:] else DataCentre()
-    run(centre, "up", clusters[-1]).require_success()
+def _created(machines: str, neighbours: str) -> DataCentre:
+    centre = clusters.created(machines).centre
+    if neighbours:
+        run(centre, "up", neighbours).require_success()
     return centre
 
 
-def created(*clusters: str, has_ids: bool = True) -> DataCentre:
-    centre = _created(*clusters).fork()
+def created(machines: str, neighbours: str = "", *, has_ids: bool = True) -> DataCentre:
+    """Return a cluster, and beside it a second one on the neighbours."""
+    centre = _created(machines, neighbours).fork()
     if not has_ids:
         forget_identities(centre)
     return centre
@@ -62,7 +66,7 @@ def assert_refused(result: Result, reason: str, text: str = "") -> None:
     assert result.changes == []
 
 
-@pytest.mark.parametrize("machines", [SHOP, DEDICATED, "cp-1 cp-2 cp-3"])
+@pytest.mark.parametrize("machines", [DEDICATED, long(SHOP), long("cp-1 cp-2 cp-3")])
 def test_an_existing_cluster_gets_one_identity_without_a_restart(machines: str) -> None:
     centre, names = created(machines), machines.split()
     (first,) = {identity.read(centre[name]) for name in names}
@@ -82,7 +86,7 @@ def test_a_snapshot_from_before_the_identity_does_not_remove_it() -> None:
     run(centre, "plan", SHOP).require_success()
 
 
-@with_and_without_ids
+@mainly_without_ids
 def test_up_and_down_for_a_restored_copy_leave_the_original_alone(has_ids: bool) -> None:
     centre, machines = _copied(has_ids).fork(), "spare-cp-1 spare-w-1"
     assert changed(run(centre, "up --yes", machines).require_success()) == {*machines.split()}
@@ -145,11 +149,17 @@ def test_up_removes_nothing_if_the_control_plane_now_serves_another_cluster(has_
     assert_refused(run(centre, "up --yes", "b-cp-1 w-1"), "KB_OTHER_CLUSTER")
 
 
-@with_and_without_ids
-def test_up_does_not_reset_a_former_etcd_machine_that_serves_another_cluster(has_ids: bool) -> None:
+@functools.cache
+def _with_reused_etcd_machine() -> DataCentre:
     centre = created("cp-1 e-1 e-2 e-3")
     centre.run("reset --yes --force", on="e-2").require_success()
     run(centre, "up", "b-cp-1 e-2").require_success()
+    return centre
+
+
+@with_and_without_ids
+def test_up_does_not_reset_a_former_etcd_machine_that_serves_another_cluster(has_ids: bool) -> None:
+    centre = _with_reused_etcd_machine().fork()
     if not has_ids:
         forget_identities(centre)
     result = run(centre, "up --yes", "cp-1 e-1 e-3").require_success()
@@ -172,8 +182,9 @@ def test_down_refuses_an_inventory_that_lacks_live_machines(is_offline: bool) ->
     run(centre, "down --yes", "cp-1").require_success()
 
 
-@with_and_without_ids
-@pytest.mark.parametrize("lost", ["cp-1", "e-1"])
+@pytest.mark.parametrize(
+    ("lost", "has_ids"), [("cp-1", True), ("e-1", False), long("cp-1", False), long("e-1", True)]
+)
 def test_down_removes_a_broken_cluster_and_says_what_it_could_not_check(lost: str, has_ids: bool) -> None:
     centre = created(DEDICATED, has_ids=has_ids)
     centre.install(lost)
@@ -183,8 +194,8 @@ def test_down_removes_a_broken_cluster_and_says_what_it_could_not_check(lost: st
     assert not any(centre[name].programs for name in DEDICATED.split())
 
 
-@with_and_without_ids
-@pytest.mark.parametrize("machines", [DEDICATED, "cp-1 cp-2 cp-3"])
+@mainly_without_ids
+@pytest.mark.parametrize("machines", [DEDICATED, long("cp-1 cp-2 cp-3")])
 @pytest.mark.parametrize("part", [3, *map(long, (0, 1, 2, 4))])
 def test_an_interrupted_down_resumes(machines: str, has_ids: bool, part: int) -> None:
     start = created(machines, has_ids=has_ids)

@@ -8,7 +8,7 @@ import pytest
 
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import ADDRESS
-from tests.fakes.datacentre import kubeadm
+from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import DataCentre, roles
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -27,9 +27,8 @@ def set_label(centre: DataCentre, name: str, key: str, value: str) -> None:
 
 
 def test_up_does_not_record_an_address_that_the_kubelet_does_not_use() -> None:
-    centre = DataCentre()
+    centre = clusters.created(clusters.SMALL).centre
     up = f"up --config {centre.config(MACHINES)}"
-    centre.run(up).require_success()
     centre["w-1"].write("/etc/default/kubelet", b"KUBELET_EXTRA_ARGS=--node-ip=192.0.2.77\n")
     set_label(centre, "w-1", ADDRESS, "192.0.2.77")
     refused = centre.run(up)
@@ -40,8 +39,7 @@ def test_up_does_not_record_an_address_that_the_kubelet_does_not_use() -> None:
 
 
 def test_a_label_that_was_changed_after_the_registration_stays() -> None:
-    centre = DataCentre()
-    kubeadm.create(centre, MACHINES, "v1.36.8", "")
+    centre = clusters.by_kubeadm(clusters.SMALL).centre
     for name in MACHINES:
         flags = centre[name].content(kubelet_service.FLAGS).replace(b'="', b'="--node-labels=pool=staging ')
         centre[name].write(kubelet_service.FLAGS, flags)

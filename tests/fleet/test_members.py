@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from kubeboot.components.node import first_boot
+from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.machine import Machine
 from tests.variants import long
@@ -40,10 +41,12 @@ def join_etcd(centre: DataCentre, name: str) -> None:
 
 @functools.cache
 def _created(listed: str, joined: str) -> DataCentre:
-    centre = _created(listed, "").fork() if joined else DataCentre()
-    if listed and not joined:
-        run(centre, "up", listed).require_success()
-    elif not joined:
+    if listed:
+        centre = clusters.created(listed).centre
+    elif joined:
+        centre = _created("", "").fork()
+    else:
+        centre = DataCentre()
         balanced = f"--load-balancer machines --control-plane-endpoint {centre['lb-1'].address}"
         centre.run("etcd init", on="e-1").require_success()
         centre.run("etcd export etcd.access", on="e-1").require_success()
@@ -166,7 +169,7 @@ def test_the_endpoint_does_not_move_without_all_workers(command: str) -> None:
     assert_refused(run(created(BALANCED, "w-2"), command, "cp-1 lb-2 w-1"), "KB_ENDPOINT_IN_USE", "w-2")
 
 
-@of_both_versions
+@pytest.mark.parametrize("is_earlier", [False, long(True)], ids=["current", "earlier"])
 @pytest.mark.parametrize("command", ["up", long("up --yes --limit cp-1")])
 def test_a_machine_stays_in_the_record_until_it_is_removed(command: str, is_earlier: bool) -> None:
     centre = created(PLAIN, is_earlier=is_earlier)
@@ -205,10 +208,9 @@ def test_up_with_from_does_not_make_a_file_responsible_for_other_members() -> No
         ("w-9", "removed"),
         ("w-9", "removed earlier"),
         ("w-2", "removed"),
-        ("w-9", "removed listed earlier"),
         *(
-            pytest.param("w-9", each, marks=pytest.mark.long)
-            for each in ("removed silent", "removed listed", "deleted")
+            long("w-9", each)
+            for each in ("removed silent", "removed listed", "removed listed earlier", "deleted")
         ),
     ],
 )
@@ -248,9 +250,9 @@ def test_the_heir_of_an_address_may_have_any_role(old: str, new: str) -> None:
     [
         ("lb-2", "reset", False),
         ("lb-2", "up", False),
-        ("lb-2", "node remove", False),
-        ("lb-2", "node remove", True),
         ("w-1", "node remove", False),
+        long("lb-2", "node remove", False),
+        long("lb-2", "node remove", True),
     ],
 )
 def test_a_removed_machine_is_no_member_until_it_joins_again(name: str, how: str, is_earlier: bool) -> None:
@@ -316,7 +318,7 @@ def test_down_removes_the_user_data_of_a_machine_that_has_not_begun_to_join() ->
 
 @pytest.mark.parametrize(
     ("balancers", "is_shared", "needed"),
-    [("lb-1 lb-2", False, ["lb-1"]), ("lb-1 lb-2", True, []), ("lb-1", True, ["lb-1"])],
+    [("lb-1 lb-2", False, ["lb-1"]), ("lb-1 lb-2", True, []), long("lb-1", True, ["lb-1"])],
 )
 def test_a_reboot_warns_of_the_load_balancer_that_workers_need(
     balancers: str, is_shared: bool, needed: list[str]

@@ -14,32 +14,30 @@ from kubeboot.components.node import drain
 from kubeboot.engine.step import Blocked, Drift, View
 from kubeboot.engine.values import Values
 from tests.fakes.api import FakeApi
-from tests.fakes.datacentre import applications
+from tests.fakes.datacentre import applications, clusters
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.clusters import NEW, OLD
 from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.host import FakeHost
 from tests.preflight.cluster import node, pod
+from tests.variants import long
 
 pytestmark = pytest.mark.sim
 
-OLD, NEW = "v1.36.8", "v1.37.3"
 RESTART = Drift("restart", "change")
 CHANGED = {"extraEnvs": [{"name": "GOGC", "value": "70"}]}
 WORKERS = ("w-1", "w-2")
+DEDICATED = "cp-1 e-1 e-2 e-3"
 
 
-@functools.cache
 def created(machines: str) -> DataCentre:
-    centre = DataCentre()
-    centre.run(f"up --config {centre.config(machines, kubernetesVersion=OLD)}").require_success()
-    centre.run_timers()
-    return centre
+    return clusters.created(machines).centre
 
 
 @functools.cache
 def upgraded() -> DataCentre:
     """Return an upgraded cluster with a pod on each worker, and a backup from before the upgrade."""
-    centre = created("cp-1 w-1 w-2").fork()
+    centre = created("cp-1 w-1 w-2")
     spec = applications.workload("Deployment", "web", 2)["spec"]
     centre.cluster_of("cp-1").ensure(
         "apps/v1", "Deployment", {"name": "web", "namespace": "default", "generation": 1}, spec=spec
@@ -63,8 +61,15 @@ def shown(result: Result, step: str) -> Any:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["up", "join"])
-@pytest.mark.parametrize("stride", [17, pytest.param(1, marks=pytest.mark.chaos)])
+@pytest.mark.parametrize(
+    ("command", "stride"),
+    [
+        ("join", 17),
+        ("up", 51),
+        long("up", 17),
+        *(pytest.param(command, 1, marks=pytest.mark.chaos) for command in ("join", "up")),
+    ],
+)
 def test_a_newer_worker_of_a_restored_cluster_is_drained_wherever_a_run_is_killed(
     command: str, stride: int
 ) -> None:
@@ -111,11 +116,9 @@ def test_a_control_plane_changes_its_minor_version_only_in_an_upgrade() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("machines", "command"), [("cp-1 cp-2 cp-3", "init"), ("e-1 e-2 e-3 cp-1", "etcd init")]
-)
+@pytest.mark.parametrize(("machines", "command"), [("cp-1 cp-2 cp-3", "init"), (DEDICATED, "etcd init")])
 def test_a_local_command_does_not_restart_a_member_that_the_quorum_needs(machines: str, command: str) -> None:
-    centre, (first, _, third, *_) = created(machines).fork(), machines.split()
+    centre, (*_, first, _, third) = created(machines), machines.split()
     line = f"{command} --config {centre.config('', etcd=CHANGED)} -o json"
     centre[third].power_off()
     assert shown(centre.run(f"{line} --dry-run", on=first), "etcd/manifest")["reason"] == "KB_ETCD_QUORUM"
@@ -129,7 +132,7 @@ def test_a_local_command_does_not_restart_a_member_that_the_quorum_needs(machine
 
 @pytest.mark.slow
 def test_every_plan_shows_that_the_only_member_and_api_server_stop() -> None:
-    centre = created("cp-1 w-1 w-2").fork()
+    centre = created("cp-1 w-1 w-2")
     for command, machines in (("plan", "cp-1 w-1 w-2"), ("init --dry-run", "")):
         config = centre.config(machines, etcd=CHANGED, apiServer=CHANGED)
         for output in ("text", "json"):
@@ -143,7 +146,7 @@ def test_every_plan_shows_that_the_only_member_and_api_server_stop() -> None:
 
 @pytest.mark.slow
 def test_no_machine_reboots_if_one_has_moved_to_another_cluster() -> None:
-    centre = created("cp-1 w-1 w-2").fork()
+    centre = created("cp-1 w-1 w-2")
     centre.run("reset --yes", on="w-2").require_success()
     centre.run(f"up --config {centre.config('b-cp-1 w-2')}").require_success()
     refused = centre.run(f"os reboot --config {centre.config('cp-1 w-1 w-2')} -o json")
@@ -188,7 +191,7 @@ def test_a_drain_names_the_pods_that_no_other_node_can_take() -> None:
 
 @pytest.mark.slow
 def test_an_etcd_outside_the_inventory_is_checked_before_reboots() -> None:
-    centre = created("e-1 e-2 e-3 cp-1").fork()
+    centre = created(DEDICATED)
     line = f"os reboot --config {centre.config('cp-1')}"
     centre.run(line).require_success()
     centre["e-2"].power_off()
@@ -199,7 +202,7 @@ def test_an_etcd_outside_the_inventory_is_checked_before_reboots() -> None:
 
 @pytest.mark.slow
 def test_no_machine_reboots_if_the_inventory_lists_a_removed_member() -> None:
-    centre = created("e-1 e-2 e-3 cp-1").fork()
+    centre = created(DEDICATED)
     centre.run("etcd remove e-3", on="e-1", env={"KUBEBOOT_YES": "1"}).require_success()
-    refused = centre.run(f"os reboot --config {centre.config('e-1 e-2 e-3 cp-1')}")
+    refused = centre.run(f"os reboot --config {centre.config(DEDICATED)}")
     assert refused.code and "e-3 is not a member" in refused.text and not refused.changes

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import itertools
 import re
 from collections.abc import Iterator
@@ -12,6 +11,7 @@ import pytest
 
 from kubeboot.base import errors
 from kubeboot.fleet.access.connect import Connector
+from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 from tests.variants import long
 
@@ -22,13 +22,11 @@ COMMANDS = ("up --yes", "plan", "upgrade plan", "os reboot --yes")
 HARMFUL = re.compile(r"kubeboot (reset|down)|delete the data|etcdctl del|creating the cluster|create one")
 JOIN = f"join 192.0.2.11:8443 --token abcdef.{'0' * 16} --discovery-token-ca-cert-hash sha256:{'0' * 64}"
 SNAPSHOT = "before.db"
+RECOVER, RESTORE = "etcd recover", f"etcd snapshot restore {SNAPSHOT}"
 
 
-@functools.cache
 def created(machines: str) -> DataCentre:
-    centre = DataCentre()
-    centre.run(f"up --config {centre.config(machines)}").require_success()
-    centre.run_timers()
+    centre = clusters.created(machines).centre
     centre.cluster_of("cp-1").ensure("v1", "ConfigMap", {"name": "orders", "namespace": "default"})
     return centre
 
@@ -53,7 +51,7 @@ def refused(centre: DataCentre, line: str, on: str = "workstation") -> str:
 
 
 def damaged(machines: str, off: str, reinstalled: str) -> DataCentre:
-    centre = created(machines).fork()
+    centre = created(machines)
     for name in off.split():
         centre[name].power_off()
     for name in reinstalled.split():
@@ -147,16 +145,16 @@ def interruptions(centre: DataCentre, line: str, on: str, stride: int) -> Iterat
 
 
 @pytest.mark.parametrize("stride", [7, long(1)])
-@pytest.mark.parametrize("repair", ["etcd recover", f"etcd snapshot restore {SNAPSHOT}"])
 @pytest.mark.parametrize(
-    ("machines", "survivor", "lost", "local"),
-    [(STACKED, "cp-1", "cp-2 cp-3", ("init", JOIN)), (DEDICATED, "e-1", "e-2 e-3", ("etcd init",))],
-    ids=["stacked", "dedicated"],
+    ("machines", "repair"),
+    [(STACKED, RESTORE), (DEDICATED, RECOVER), long(STACKED, RECOVER), long(DEDICATED, RESTORE)],
 )
-def test_an_interrupted_repair_must_be_finished_first(
-    machines: str, survivor: str, lost: str, local: tuple[str, ...], repair: str, stride: int
-) -> None:
-    start = created(machines).fork()
+def test_an_interrupted_repair_must_be_finished_first(machines: str, repair: str, stride: int) -> None:
+    survivor, lost, local = {
+        STACKED: ("cp-1", "cp-2 cp-3", ("init", JOIN)),
+        DEDICATED: ("e-1", "e-2 e-3", ("etcd init",)),
+    }[machines]
+    start = created(machines)
     start.run(f"etcd snapshot save {SNAPSHOT}", on=survivor).require_success()
     for name in lost.split():
         start[name].power_off()
@@ -181,7 +179,7 @@ def test_an_interrupted_repair_must_be_finished_first(
 
 @pytest.mark.parametrize(("machines", "stride"), [(SINGLE, 110), long(SINGLE, 7), long("cp-1 e-1", 7)])
 def test_an_interrupted_restore_never_becomes_an_empty_cluster(machines: str, stride: int) -> None:
-    start = created(machines).fork()
+    start = created(machines)
     config = f"--config {start.config(machines)}"
     start.run(f"backup create saved {PASSPHRASE} {config}").require_success()
     for name in machines.replace("w-1", "").split():

@@ -46,7 +46,10 @@ def _prepared(layout: str) -> DataCentre:
     if layout == "kubeadm":
         centre = clusters.by_kubeadm(f"{LAYOUTS[layout]} w-2").centre
     else:
-        centre = members.created(LAYOUTS[layout], "w-2")
+        # The acts use one name for a host and its Node, whereas these differ in the shared clusters.
+        centre = DataCentre()
+        members.run(centre, "up", LAYOUTS[layout]).require_success()
+        members.join(centre, "w-2")
     members.run(centre, "up", "other-cp-1 other-w-1", clusterName="other").require_success()
     centre.install("empty")
     return centre

@@ -251,6 +251,7 @@ def test_a_label_does_not_promote_a_former_control_plane_again(has_uids: bool) -
     if not has_uids:
         forget_node_uids(centre)
     centre.run("reset --yes", on="cp-2").require_success()
+    centre["cp-2"].set_hostname("cp-2")
     members.join(centre, "cp-2")
     store = centre.cluster_of("cp-1")
     store.put("nodes", merge(store.get("nodes", "cp-2"), {"metadata": {"labels": {LABEL: ""}}}))
