@@ -82,13 +82,14 @@ def test_a_staged_run_reaches_every_machine(line: str) -> None:
         assert cluster.versions() == {OLD}
 
 
-@pytest.mark.parametrize("line", [UPGRADE, REBOOT])
+@pytest.mark.parametrize("line", [REBOOT, long(UPGRADE)])
 def test_machines_that_take_turns_for_evictions_do_not_wait_for_each_others_connection(line: str) -> None:
-    cluster = created(f"{WORKERS} w-4 w-5")
-    cluster.put(applications.workload("Deployment", "web", 5))
+    """The first worker goes alone, and the other three form a full batch."""
+    cluster = created(f"{WORKERS} w-4")
+    cluster.put(applications.workload("Deployment", "web", 4))
     cluster.centre.wait()
-    assert {*run(cluster, line).drained} >= {"w-1", "w-2", "w-3", "w-4", "w-5"}
-    assert cluster.serving("web") == 5
+    assert {*run(cluster, line).drained} >= {"w-1", "w-2", "w-3", "w-4"}
+    assert cluster.serving("web") == 4
 
 
 def test_a_worker_stays_locked_from_its_drain_until_it_is_back() -> None:
@@ -135,6 +136,7 @@ def test_no_command_lists_the_nodes_for_each_machine(line: str) -> None:
     assert count_lists_of_nodes(5, line) == count_lists_of_nodes(2, line)
 
 
+@pytest.mark.long
 def test_a_cluster_is_created_extended_changed_restored_and_removed() -> None:
     cluster = Cluster(DataCentre(), "cp-1 w-1 w-2")
     assert run(cluster, "up").changed >= {*cluster.names}

@@ -75,7 +75,7 @@ def max_pods(cluster: Cluster, name: str) -> set[str]:
 
 @functools.cache
 def _pooled() -> Cluster:
-    cluster = created("cp-1 w-1").fork()
+    cluster = created("cp-1 w-1")
     run(cluster, "up", pools=POOLS, complete=True).require_success()
     return cluster
 
@@ -138,6 +138,7 @@ def test_a_given_pool_replaces_the_stored_one_and_null_or_a_complete_file_remove
     assert not stored_pools(cluster) and not any(POOL_RECORD in cluster[name].files for name in cluster.names)
 
 
+@pytest.mark.long
 def test_a_reviewed_plan_shows_and_covers_only_its_pools(cluster: Cluster) -> None:
     moved, pools = {"w-1": {"pools": ["small"]}}, POOLS | {"small": {"kubelet": {"maxPods": 22}}}
     plan = run(cluster, "plan --out a.plan", moved, pools=pools)
@@ -152,7 +153,7 @@ def test_a_reviewed_plan_shows_and_covers_only_its_pools(cluster: Cluster) -> No
     run(cluster, "up", pools=pools, kubernetesVersion="1.37").require_refusal("KB_IMMUTABLE", "w-1")
 
 
-@pytest.mark.parametrize("is_inventory_stored", [True, False])
+@pytest.mark.parametrize("is_inventory_stored", [True, long(False)])
 def test_a_claim_gets_no_file_and_never_becomes_an_entry(cluster: Cluster, is_inventory_stored: bool) -> None:
     if not is_inventory_stored:
         cluster.store.delete("secrets", "kube-system/kubeboot-fleet")
@@ -190,6 +191,7 @@ def test_limit_takes_the_name_of_a_pool(cluster: Cluster) -> None:
             assert cluster.run_on("workstation", f"plan --limit {pool} {source}").states.keys() == {name}
 
 
+@pytest.mark.long
 def test_init_puts_its_machine_into_a_pool_for_good() -> None:
     cluster = Cluster(DataCentre(), "cp-1")
     file = cluster.centre.config({}, kubernetesVersion=OLD, pools=POOLS)
@@ -213,6 +215,7 @@ def test_a_restore_brings_back_the_pools(is_local: bool) -> None:
     assert max_pods(cluster, "cp-1") == {"21"} and stored_pools(cluster) == {"small": POOLS["small"]}
 
 
+@pytest.mark.long
 def test_etcd_machines_and_load_balancers_keep_their_pools() -> None:
     cluster = created(DEDICATED)
     placed = {name: {"pools": ["a"]} for name in cluster.names}
@@ -253,6 +256,7 @@ def test_user_data_has_a_file_for_each_pool_and_no_secret_source() -> None:
     assert not any(SECRET["KEY"] in text or "fromEnv" in text for text in texts.values())
 
 
+@pytest.mark.long
 def test_a_cluster_of_the_last_release_gets_nothing_from_pools() -> None:
     cluster = earlier.revived(earlier.V1_4)
     report = cluster.run("up")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from typing import Any
 
 import pytest
@@ -28,11 +29,25 @@ def install_iscsi(host: FakeHost) -> None:
     host.files[host._parents(f"/usr/lib/systemd/system/{UNIT}")] = File(b"[Service]\n")
 
 
-@pytest.fixture
-def cluster() -> Cluster:
+def offering_iscsi() -> Cluster:
     cluster = created(SMALL)
     cluster["w-1"].repository = {"open-iscsi": install_iscsi}
     return cluster
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    return offering_iscsi()
+
+
+@functools.cache
+def _applied() -> tuple[Cluster, Report]:
+    cluster = offering_iscsi()
+    return cluster, run(cluster, "up --install-packages", STORAGE).require_success()
+
+
+def with_storage() -> Cluster:
+    return _applied()[0].fork()
 
 
 def run(cluster: Cluster, line: str, worker: dict[str, Any], **settings: Any) -> Report:
@@ -48,10 +63,10 @@ def at_boot(host: FakeHost) -> dict[str, str]:
     return {key.strip(" -"): value.strip() for key, _, value in pairs}
 
 
-def test_a_pool_is_applied_persisted_and_given_back(cluster: Cluster) -> None:
+def test_a_pool_is_applied_persisted_and_given_back() -> None:
+    before = offering_iscsi()["w-1"].snapshot()
+    cluster, (_, report) = with_storage(), _applied()
     worker = cluster["w-1"]
-    before = worker.snapshot()
-    report = run(cluster, "up --install-packages", STORAGE).require_success()
     assert not report.disruptions
     wanted = {MAPS: "262144", WATCHES: "2000000"}
     assert wanted.items() <= worker.sysctls.items() and wanted.items() <= at_boot(worker).items()
@@ -79,8 +94,8 @@ def test_a_pool_is_applied_persisted_and_given_back(cluster: Cluster) -> None:
     assert worker.unit(UNIT).active == "active" and "iscsi_tcp" in worker.modules
 
 
-def test_a_reset_restores_the_values_from_before_kubeboot(cluster: Cluster) -> None:
-    run(cluster, "up --install-packages", STORAGE).require_success()
+def test_a_reset_restores_the_values_from_before_kubeboot() -> None:
+    cluster = with_storage()
     cluster.run_on("w-1", "reset --yes").require_success()
     worker = cluster["w-1"]
     assert (worker.sysctls[MAPS], worker.sysctls[WATCHES]) == ("65530", "65536")
@@ -106,8 +121,8 @@ def test_what_a_machine_lacks_stops_the_whole_run(
     assert not report.changed
 
 
-def test_an_upgrade_refuses_a_machine_that_has_lost_a_package(cluster: Cluster) -> None:
-    run(cluster, "up --install-packages", STORAGE).require_success()
+def test_an_upgrade_refuses_a_machine_that_has_lost_a_package() -> None:
+    cluster = with_storage()
     cluster["w-1"].packages = frozenset()
     report = cluster.run(f"upgrade apply {RELEASES[DEFAULT].version} --yes")
     assert "Package-open-iscsi" in report.text and not report.changed
@@ -140,8 +155,8 @@ def test_doctor_finds_drift_on_machines_without_a_node() -> None:
         assert f"Drift-pool/sysctl/{MAPS}" in cluster.run_on(name, "doctor").findings
 
 
-def test_an_upgrade_keeps_the_pools_and_its_rollback_needs_no_package(cluster: Cluster) -> None:
-    run(cluster, "up --install-packages", STORAGE).require_success()
+def test_an_upgrade_keeps_the_pools_and_its_rollback_needs_no_package() -> None:
+    cluster = with_storage()
     worker, upgrade = cluster["w-1"], f"upgrade apply {RELEASES[DEFAULT].version} --yes"
     cluster.run(upgrade).require_success()
     worker.packages = frozenset()

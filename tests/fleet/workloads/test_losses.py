@@ -15,7 +15,8 @@ from tests.fleet.workloads.scenes import plain
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-MACHINES = "cp-1 cp-2 w-1 w-2"
+MACHINES = {"w-1": "cp-1 w-1 w-2", "cp-2": "cp-1 cp-2 w-1"}
+"""The cluster for each machine that a command takes away."""
 STATIC = {"kubelet": {"cpuManagerPolicy": "static", "kubeReserved": {"cpu": "200m"}}}
 POINT = "/var/lib/kubelet/pods/1/volumes/kubernetes.io~nfs/data"
 
@@ -27,7 +28,8 @@ class Way:
     line: str
     node: str = "w-1"
     on: str = "workstation"
-    machines: Any = MACHINES
+    machines: Any = None
+    """The machines in the Cluster file, if they are not the present ones."""
     settings: Mapping[str, object] | None = None
     is_silent: bool = False
     """Whether the kubelet has been stopped."""
@@ -35,7 +37,7 @@ class Way:
     """Whether the control plane has been upgraded."""
 
     def cluster(self, *objects: Any) -> Cluster:
-        cluster = created("cp-1 w-1 w-2" if self.is_behind else MACHINES)
+        cluster = created(MACHINES[self.node])
         if self.is_behind:
             cluster.run_on("cp-1", f"upgrade apply {NEW} --yes").require_success()
         return self.prepare(cluster, *objects)
@@ -55,7 +57,7 @@ class Way:
             line = printed[printed.index("join") :].strip()
         if self.on != "workstation" or "--config" in line:
             return cluster.run_on(self.on, f"{line} {options}", **more)
-        return cluster.only(self.machines).run(f"{line} {options}", self.settings, **more)
+        return cluster.only(self.machines or cluster.machines).run(f"{line} {options}", self.settings, **more)
 
 
 def silent(way: Way) -> Way:
@@ -63,10 +65,8 @@ def silent(way: Way) -> Way:
 
 
 REMOVE = Way("node remove w-1", on="cp-1")
-UP = Way("up --yes", machines="cp-1 cp-2 w-2")
-DEMOTE = Way(
-    "up --yes", "cp-2", machines={"cp-1": "control-plane", "cp-2": "worker", "w-1": "worker", "w-2": "worker"}
-)
+UP = Way("up --yes", machines="cp-1 w-2")
+DEMOTE = Way("up --yes", "cp-2", machines={"cp-1": "control-plane", "cp-2": "worker", "w-1": "worker"})
 RESET, RESET_WORKER = Way("reset --yes", "cp-2", on="cp-2"), Way("reset --yes", on="w-1")
 UPGRADE = Way(f"upgrade apply {NEW}")
 
@@ -94,7 +94,7 @@ def require_kept_pod(way: Way, cluster: Cluster) -> None:
         REMOVE, silent(UP), Way("up", settings=STATIC), Way("upgrade node", on="w-1", is_behind=True),
         *map(long, (UP, DEMOTE, silent(REMOVE), UPGRADE, Way("os reboot --limit w-1"))),
         long(Way("join", on="w-1", is_behind=True)),
-        long(Way("up", machines="cp-1 w-1 w-2", is_behind=True)),
+        long(Way("up", is_behind=True)),
     ],
 )  # fmt: skip
 def test_a_pod_without_a_controller_stops_every_drain(way: Way) -> None:
@@ -102,7 +102,7 @@ def test_a_pod_without_a_controller_stops_every_drain(way: Way) -> None:
 
 
 def test_a_pod_that_appears_after_the_checks_stops_the_drain() -> None:
-    cluster, way = created("cp-1 w-1 w-2"), Way("os reboot --limit w-1", machines="cp-1 w-1 w-2")
+    cluster, way = created("cp-1 w-1 w-2"), Way("os reboot --limit w-1")
     report = way.run(cluster, listen=at("os/cordon", lambda: cluster.store.put("pods", bare_pod("w-1"))))
     assert report.failures == {"w-1": "KB_PREFLIGHT"} and has_pod(cluster) and not cluster.cordoned
 
@@ -172,6 +172,7 @@ def test_a_read_only_volume_is_forced_off() -> None:
     RESET_WORKER.run(cluster).require_success()
 
 
+@pytest.mark.long
 def test_a_cluster_of_version_1_4_has_the_same_guards() -> None:
     def revived(way: Way, *objects: Any) -> Cluster:
         return way.prepare(earlier.revived(earlier.V1_4), *objects)

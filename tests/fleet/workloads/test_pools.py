@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import json
 import random
 from collections.abc import Mapping, Sequence
@@ -11,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.fakes.datacentre.centre import Disruptions, roles
-from tests.fakes.datacentre.clusters import NEW, OLD, WORKERS, Cluster, Report, created
+from tests.fakes.datacentre.clusters import NEW, WORKERS, Cluster, Report, created
 from tests.fleet.workloads.scenes import LIMIT, start, web
 from tests.variants import long
 
@@ -36,7 +37,6 @@ class Site:
     calls: list[tuple[str, str]] = dataclasses.field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.run("up").require_success()
         for name in self.cluster.names:
             self.cluster[name].outdated = ("kernel",)
         self.cluster.centre.shell = lambda command, machine: self.calls.append((machine, command)) or (0, "")
@@ -58,13 +58,26 @@ class Site:
         return self.run(line, {**(settings or {}), "pools": marked})
 
 
-def storage(machines: str = WORKERS) -> Site:
-    return Site(created(machines), STORAGE, MEMBERS)
+def pooled(machines: str, pools: Mapping[str, Any], members: Mapping[str, Sequence[str]]) -> Site:
+    """Return a cluster whose machines `up` has put into these pools, without running a check."""
+    site = Site(created(machines), pools, members)
+    site.run("up").require_success()
+    assert not site.calls
+    return site
+
+
+@functools.cache
+def _storage() -> Cluster:
+    return pooled(WORKERS, STORAGE, MEMBERS).cluster
+
+
+def storage() -> Site:
+    return Site(_storage().fork(), STORAGE, MEMBERS)
 
 
 COMMANDS = [
     ("os reboot", {}),
-    ("up", RESTART),
+    long("up", RESTART),
     long("up", DRAIN),
     long("os upgrade", {}),
     long(f"upgrade apply {NEW}", {}),
@@ -160,7 +173,7 @@ def test_rollbacks_repairs_and_down_need_no_check() -> None:
 @pytest.mark.long
 def test_commands_on_the_machine_itself_need_the_check() -> None:
     pools = {"all": {"healthCheck": SECRET}}
-    site = Site(created("cp-1 w-1"), pools, {})
+    site = pooled("cp-1 w-1", pools, {})
     cluster, changed = site.cluster, site.cluster.centre.config("", **RESTART)
     join = (
         cluster.run_on("cp-1", "token create --print-join-command")
@@ -180,7 +193,7 @@ def test_commands_on_the_machine_itself_need_the_check() -> None:
 
 def test_a_change_reaches_one_machine_of_each_pool_first_and_a_failure_stops_it() -> None:
     members = {"w-1": ["a"], "w-2": ["a"], "w-3": ["b"], "w-4": ["b"]}
-    site = Site(created(f"{WORKERS} w-4"), {"a": {}, "b": {}}, members)
+    site = pooled(f"{WORKERS} w-4", {"a": {}, "b": {}}, members)
     site.cluster["w-3"].fail_at("/var/lib/kubelet/config.yaml")
     states = site.run("up", RESTART).states
     assert [states[name] for name in members] == ["changed", "skipped", "failed", "skipped"]
@@ -194,7 +207,7 @@ def test_generated_runs_obey_all_pools(seed: int) -> None:
     pools = {
         pool: {"maxUnavailable": share, "healthCheck": f"check {pool}"} for pool, share in shares.items()
     }
-    site = Site(created(" ".join(("cp-1", *workers)), OLD), pools, members)
+    site = pooled(" ".join(("cp-1", *workers)), pools, members)
     cluster = start(site.cluster, *dice.choice(((), (web(12),))))
     flag = dice.choice(("", "--max-unavailable 2", "--max-unavailable 6"))
     line, settings = dice.choice(

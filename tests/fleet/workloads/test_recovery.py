@@ -35,7 +35,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 _ON_CONTROL_PLANES = {"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}
 
 
-@for_operations("reboot upgrade replace remove", "update")
+@for_operations("reboot replace remove", "upgrade update")
 def test_slow_applications_lose_one_replica_at_a_time(operation: Operation) -> None:
     """`web` has two replicas on each worker."""
     cluster = operation.cluster(web(6), workload("StatefulSet", "db", starts_in=SLOW))

@@ -9,7 +9,7 @@ import pytest
 from tests.fakes.api import merge
 from tests.fakes.datacentre import applications, earlier
 from tests.fakes.datacentre.centre import KILLED
-from tests.fakes.datacentre.clusters import Cluster, kill
+from tests.fakes.datacentre.clusters import WORKERS, Cluster, kill
 from tests.fleet.workloads.scenes import (
     LIMIT,
     REBOOT,
@@ -31,6 +31,7 @@ from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 NEVER = 10**6
+FOUR_WORKERS = f"{WORKERS} w-4"
 CONTROL_PLANE = {"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}
 
 
@@ -48,6 +49,7 @@ def test_a_stuck_rollout_keeps_the_last_pod_of_a_stateful_set(operation: Operati
     assert report.replicas("web") == (1, 1, 1) and not cluster.cordoned
 
 
+@pytest.mark.long
 def test_a_cluster_of_version_1_4_keeps_that_pod_too() -> None:
     cluster = start(earlier.revived(earlier.V1_4), web(2, "StatefulSet", tolerations=[CONTROL_PLANE]))
     roll_out_broken(cluster, tolerations=[CONTROL_PLANE])
@@ -99,12 +101,13 @@ def test_a_wait_that_expires_permits_nothing_even_in_the_next_run(kind: str, opt
         assert report.replicas("web") == (1, 1, 1)
 
 
-def under_one_budget(operation: Operation) -> Cluster:
+def under_one_budget(operation: Operation, machines: str = WORKERS) -> Cluster:
     selector = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["web", "api"]}]}
     return operation.cluster(
         web(1, "StatefulSet", **on("w-2")),
         applications.workload("StatefulSet", "api", 1, starts_in=45, **on("w-3")),
         applications.budget("both", minAvailable=1, selector=selector),
+        machines=machines,
     )
 
 
@@ -119,7 +122,7 @@ def test_a_budget_for_several_workloads_separates_their_reboots(options: str) ->
 
 
 def test_a_budget_that_another_workload_has_used_up_holds_a_restart() -> None:
-    cluster = under_one_budget(RESTART)
+    cluster = under_one_budget(RESTART, FOUR_WORKERS)
     happenings.spoil_pod(cluster, pods_of(cluster, "api")[0], "crashing")
     kubelet = start(cluster)["w-2"].programs["kubelet"]
     require_stop(RESTART.run(cluster, LIMIT), RESTART, "KB_WORKLOAD", "default/both", "api-0")
@@ -151,7 +154,7 @@ def test_the_resumed_node_goes_first_whose_return_the_other_needs() -> None:
 
 def test_a_resumed_restart_waits_for_a_replica_that_is_starting_elsewhere() -> None:
     """The first run is killed in a batch of several Nodes. Its DaemonSet makes it record them."""
-    cluster = RESTART.cluster(machines="cp-1 w-1 w-2 w-3 w-4")
+    cluster = RESTART.cluster(machines=FOUR_WORKERS)
 
     def kill_in_batch(event: Any) -> None:
         if event.get("stage") == "changing" and event["host"] not in ("cp-1", "w-1"):
