@@ -12,6 +12,7 @@ from tests.fakes.datacentre import cilium, clusters, pods
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fakes.datacentre.cilium_chart import OPERATOR_LABELS
 from tests.fakes.datacentre.clusters import NEW, OLD, SMALL, Cluster, Report
+from tests.variants import long
 
 pytestmark = pytest.mark.sim
 THREE = "cp-1 cp-2 cp-3 w-1"
@@ -103,7 +104,7 @@ def test_an_upgrade_and_its_rollback_leave_cilium_as_it_is(artifacts: dict[str, 
     require_working(cluster)
 
 
-@pytest.mark.parametrize("machines", ["cp-1", SMALL, pytest.param(THREE, marks=pytest.mark.long)])
+@pytest.mark.parametrize("machines", [SMALL, long("cp-1"), long(THREE)])
 def test_all_machines_reboot(machines: str) -> None:
     cluster = created(machines)
     report = cluster.run("os reboot --yes").require_success()
@@ -175,7 +176,7 @@ def test_a_snapshot_brings_back_the_former_values() -> None:
     require_working(larger, renderings=1)
 
 
-@pytest.mark.parametrize("is_handed_over", [pytest.param(False, marks=pytest.mark.long), True])
+@pytest.mark.parametrize("is_handed_over", [long(False), True])
 def test_the_agents_survive_a_rotation_of_the_ca(is_handed_over: bool) -> None:
     cluster = created()
     if is_handed_over:
@@ -242,7 +243,7 @@ def test_a_revival_needs_no_chart() -> None:
     require_working(cluster)
 
 
-@pytest.mark.parametrize("name", ["w-1", pytest.param("cp-1", marks=pytest.mark.long)])
+@pytest.mark.parametrize("name", ["w-1", long("cp-1")])
 def test_the_tunnel_follows_a_moved_address(name: str) -> None:
     cluster = created()
     cluster.centre.move(name)

@@ -15,6 +15,7 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import build, inspect, pem
 from tests.fakes.datacentre.clusters import Cluster, created
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -45,7 +46,7 @@ def test_a_new_cluster_needs_no_renewal() -> None:
     assert lasts(cluster, "cp-1") and lasts(cluster, "cp-2")
 
 
-@pytest.mark.parametrize("days_left", [300, 10, -1])
+@pytest.mark.parametrize("days_left", [300, long(10), long(-1)])
 def test_up_renews_it_without_a_restart(days_left: int) -> None:
     cluster = as_of_1_4(days_left)
     assert cluster.run("plan").code == 10

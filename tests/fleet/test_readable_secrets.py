@@ -13,6 +13,7 @@ from kubeboot.components.runtime import crictl
 from tests.fakes.datacentre import clusters, earlier
 from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.datacentre.clusters import Cluster
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -44,9 +45,9 @@ def test_a_new_cluster_does_not_get_a_password() -> None:
         assert not result.changes and "hunter2" not in result.text
 
 
-@pytest.mark.parametrize("setting", [variable, patch])
+@pytest.mark.parametrize("setting", [variable, long(patch)])
 def test_a_stored_password_fails_up_last_and_another_is_refused(setting: Any) -> None:
-    cluster = clusters.created("cp-1").fork()
+    cluster = clusters.created("cp-1")
     cluster.run("up", setting("hunter2")).require_refusal("KB_PREFLIGHT", "ReadablePassword")
     cluster.run(f"up {ACCEPT}", setting("hunter2")).require_success()
     cluster.run("up", setting("hunter3")).require_refusal("KB_PREFLIGHT", "ReadablePassword")
@@ -80,7 +81,7 @@ def is_readable(cluster: Cluster) -> bool:
 
 
 def test_an_addon_keeps_the_credentials_of_its_options_in_secrets() -> None:
-    cluster = clusters.created("cp-1").fork()
+    cluster = clusters.created("cp-1")
     result = cluster.run("up", shop(IN_CONFIG_MAP))
     assert result.code == 1 and "ConfigMap default/shop" in result.text and "hunter" not in result.text
     assert not is_readable(cluster)
@@ -89,7 +90,7 @@ def test_an_addon_keeps_the_credentials_of_its_options_in_secrets() -> None:
 
 
 def test_an_addon_that_already_shows_its_credentials_keeps_running() -> None:
-    cluster = clusters.created("cp-1").fork()
+    cluster = clusters.created("cp-1")
     with mock.patch.object(readable_credentials, "steps", return_value=()):
         cluster.run("up", shop(IN_CONFIG_MAP)).require_success()
     result = cluster.run("up")
@@ -115,7 +116,7 @@ spec:
         checksum: {{ ("0 " ~ (options | tojson)) | quoted }}
     spec: {containers: [{name: shop, image: registry.k8s.io/pause:3}]}
 """
-    cluster = clusters.created("cp-1").fork()
+    cluster = clusters.created("cp-1")
     result = cluster.run("up", shop(deployment, secret=secret, url="hunter2") | {"single": True})
     assert ("addon import CHART --replace" in result.text) == secret
     assert (cluster.store.get("deployments", "default/shop") is None) == secret

@@ -19,6 +19,7 @@ from tests.fakes.datacentre.clusters import DEDICATED, SMALL, Cluster, by_kubead
 from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.distributions import provides
+from tests.variants import long
 
 pytestmark = pytest.mark.sim
 
@@ -84,9 +85,10 @@ def test_every_command_that_sets_up_etcd_refuses_a_new_destination() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("origin", [V1_4, DEDICATED])
+@pytest.mark.parametrize("origin", [SMALL, DEDICATED, long(V1_4)])
 def test_an_existing_destination_keeps_running_and_fails_last(origin: str) -> None:
-    cluster, name = (revived(V1_4), "cp-1") if origin == V1_4 else (created(origin), "e-1")
+    cluster = revived(V1_4) if origin == V1_4 else created(origin)
+    name = "e-1" if origin == DEDICATED else "cp-1"
     with any_destination():
         cluster.run("up", with_snapshots(command=COPY)).require_success()
     report = cluster.run("up", with_snapshots(command=COPY, keep=7))
@@ -94,7 +96,7 @@ def test_an_existing_destination_keeps_running_and_fails_last(origin: str) -> No
     script = cluster[name].content(snapshots.SCRIPT).decode()
     assert COPY in script and "keep=7" in script
     offer_age(cluster[name])
-    way_out = {"command": None} if origin == V1_4 else {"recipients": [KEY]}
+    way_out = {"recipients": [KEY]} if origin == DEDICATED else {"command": None}
     cluster.run("up --install-packages", with_snapshots(**way_out)).require_success()
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import shutil
 from collections.abc import Callable
@@ -29,6 +30,13 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (tmp_path / "site" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "site" / name).write_text("abc")
     return tmp_path / "site"
+
+
+@pytest.fixture
+def cheap_scrypt(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The real parameters make each digest expensive on purpose."""
+    scrypt = hashlib.scrypt
+    monkeypatch.setattr(hashlib, "scrypt", lambda data, **given: scrypt(data, **given | {"n": 2}))
 
 
 def read(site: Path, hook: object, name: str = "before_host") -> Any:
@@ -61,7 +69,7 @@ CHANGES: dict[str, Callable[[Path], object]] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.usefixtures("cheap_scrypt")
 def test_each_change_of_an_input_changes_the_digest(site: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = [digest(site)]
     for change in CHANGES.values():
@@ -119,6 +127,7 @@ def test_ansible_s_output_loses_the_values() -> None:
 
 @pytest.mark.sim
 @pytest.mark.slow
+@pytest.mark.usefixtures("cheap_scrypt")
 def test_a_rotated_key_runs_the_hook_again_and_stays_secret(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, ran = created("cp-1"), []
     monkeypatch.setattr(hooks, "run_playbook", lambda part, emit: ran.append(part.step))
