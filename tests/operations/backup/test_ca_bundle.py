@@ -10,6 +10,7 @@ from kubeboot.base.paths import PKI_DIR
 from kubeboot.pki import pem
 from tests.fakes import tls
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre
+from tests.fakes.datacentre.clusters import created
 from tests.fakes.datacentre.controllers import ControllerManager
 from tests.variants import long
 
@@ -37,6 +38,7 @@ def restore(centre: DataCentre, *then: str) -> None:
     run(centre, NEW, RESTORE, *then, "plan")
 
 
+@functools.cache
 def with_own_ca(*, is_intermediate: bool) -> DataCentre:
     centre, other = DataCentre(), tls.authority("Example Root")
     own = tls.intermediate("Example", other) if is_intermediate else tls.authority("Example")
@@ -48,30 +50,23 @@ def with_own_ca(*, is_intermediate: bool) -> DataCentre:
 
 
 @functools.cache
-def cluster() -> DataCentre:
-    centre = DataCentre()
-    run(centre, OLD, "up")
-    return centre
-
-
-@functools.cache
 def rotation_changes() -> list[str | None]:
     """Return the path of each change to the control plane, and None for all other changes."""
-    centre = cluster().fork()
+    centre = created(OLD).centre
     changes = centre.run(f"{ROTATE} --config {centre.config(OLD)}").changes
     return [each.subject if each.where is centre["cp-1"] else None for each in changes]
 
 
-@pytest.mark.parametrize("is_intermediate", [False, True])
+@pytest.mark.parametrize("is_intermediate", [False, long(True)])
 def test_an_own_ca_with_a_second_certificate_is_restored(is_intermediate: bool) -> None:
-    centre = with_own_ca(is_intermediate=is_intermediate)
+    centre = with_own_ca(is_intermediate=is_intermediate).fork()
     run(centre, OLD, BACKUP)
     restore(centre)
     assert len(pem.certificates(centre["cp-3"].content(CA))) == 2
 
 
 def test_a_certificate_that_was_appended_just_before_the_backup_is_restored() -> None:
-    centre = cluster().fork()
+    centre = created(OLD).centre
     bundle = centre["cp-1"].content(CA) + tls.authority("Example Root").certificate
     centre["cp-1"].write(CA, bundle)
     centre.run(BACKUP, on="cp-1").require_success()
@@ -82,18 +77,18 @@ def test_a_certificate_that_was_appended_just_before_the_backup_is_restored() ->
 
 
 def test_the_rotation_of_a_bundle_is_rolled_back_and_repeated() -> None:
-    centre = with_own_ca(is_intermediate=False)
+    centre = with_own_ca(is_intermediate=False).fork()
     run(centre, OLD, f"{ROTATE} --until sign", f"{ROTATE} --undo", "plan", ROTATE, "plan")
     assert centre["cp-1"].content(SIGNING) == b""
 
 
 @pytest.mark.parametrize(
     ("path", "index"),
-    [long(SIGNING, 0), long(CA, 0), (SIGNING, 1), (CA, 1), (KEY, 0), long(CA, 2), long(SIGNING, -1)],
+    [long(SIGNING, 0), long(CA, 0), (SIGNING, 1), (CA, 1), long(KEY, 0), long(CA, 2), long(SIGNING, -1)],
 )
 def test_a_backup_during_a_rotation_is_restored_or_refused(path: str, index: int) -> None:
     """The rotation is killed after it has changed this file. Only a CA without its key is refused."""
-    centre, writes = cluster().fork(), rotation_changes()
+    centre, writes = created(OLD).centre, rotation_changes()
     count = [number for number, written in enumerate(writes, 1) if written == path][index]
     assert centre.run(f"{ROTATE} --config {centre.config(OLD)}", kill_after=count).code == KILLED
     result = centre.run(BACKUP, on="cp-1")

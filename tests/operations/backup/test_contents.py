@@ -21,6 +21,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.operations.backup import backup_file, contents, gaps
 from tests.fakes import backups
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
+from tests.fakes.datacentre.clusters import SINGLE, created
 from tests.fakes.datacentre.store import Store, plural
 from tests.fakes.site import ADDRESSES
 from tests.operations.adopt.edits import manifest_path
@@ -45,7 +46,7 @@ def cluster(centre: DataCentre, machines: str = "cp-1", **settings: object) -> D
 
 @pytest.mark.parametrize("names", [("ca.key",), ("ca.key", "front-proxy-ca.key", "etcd/ca.key")])
 def test_offline_ca_keys_are_needed_only_for_the_restore(names: tuple[str, ...]) -> None:
-    centre = cluster(DataCentre())
+    centre = created(SINGLE).centre
     for directory in ("keys", "wrong"):
         Path(centre.directory, directory, "etcd").mkdir(parents=True)
     for name in names:
@@ -89,7 +90,7 @@ def test_kubelet_files_deleted_credentials_and_static_pods_are_restored() -> Non
 
 
 def test_a_dry_run_needs_no_passphrase_and_writes_nothing() -> None:
-    centre = cluster(DataCentre())
+    centre = created(SINGLE).centre
     centre.run(CREATE, on="cp-1").require_success()
     for command in ("backup create", f"backup extract {PASSPHRASE} b"):
         assert "would create new" in centre.run(f"{command} new --dry-run", on="cp-1").require_success().text

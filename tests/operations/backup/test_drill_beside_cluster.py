@@ -6,27 +6,24 @@ import functools
 
 import pytest
 
-from kubeboot.config.spec import DEFAULT_VERSION
-from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.clusters import DEDICATED, SINGLE, SMALL, created
+from tests.fleet.operations import ADOPT, after
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 SPARE = "spare-cp-1"
 DRILL = f"restore shop.backup --drill {PASSPHRASE}"
-CLUSTERS = {"stacked": "cp-1 w-1", "dedicated": "cp-1 e-1 lb-1", "adopted": "cp-1", "offline-key": "cp-1"}
+CLUSTERS = {"stacked": SMALL, "dedicated": DEDICATED, "adopted": SMALL, "offline-key": SINGLE}
 
 
 @functools.cache
 def backed_up(kind: str) -> DataCentre:
-    centre = DataCentre()
-    config = centre.config(CLUSTERS[kind])
-    if kind == "adopted":
-        kubeadm.create(centre, {"cp-1": "control-plane"}, DEFAULT_VERSION)
-    centre.run(f"{'adopt' if kind == 'adopted' else 'up'} --yes --config {config}").require_success()
+    machines = CLUSTERS[kind]
+    centre = (after(machines, ADOPT).cluster if kind == "adopted" else created(machines)).centre
     if kind == "offline-key":
         centre["cp-1"].remove("/etc/kubernetes/pki/ca.key")
-    centre.run(f"backup create shop.backup {PASSPHRASE} --config {config}").require_success()
+    centre.run(f"backup create shop.backup {PASSPHRASE} --config {centre.config(machines)}").require_success()
     return centre
 
 

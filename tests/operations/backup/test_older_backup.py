@@ -15,12 +15,12 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.fleet.discovery import record
 from tests.fakes.backups import any_destination
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.clusters import NEW, OLD, created
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
-OLD, NEW = "v1.36.8", "v1.37.3"
-WORKERS, DEDICATED = "w-1 w-2", "e-1 lb-1 w-1"
+WORKER, WORKERS, DEDICATED = "w-1", "w-1 w-2", "e-1 lb-1 w-1"
 COPY = "--ignore-preflight-errors=FormerControlPlane,VirtualIPTaken"
 UPGRADE = f"upgrade apply {NEW}"
 BACKUP = f"backup create prod.backup --force {PASSPHRASE}"
@@ -34,19 +34,23 @@ def run(
 
 
 @functools.cache
-def _made(others: str, settings: str, commands: tuple[str, ...]) -> DataCentre:
-    if commands:
-        centre = _made(others, settings, commands[:-1]).fork()
-        run(centre, commands[-1], f"cp-1 {others}").require_success()
+def _made(others: str, settings: str, *commands: str) -> tuple[DataCentre, Result]:
+    machines, (*earlier, last) = f"cp-1 {others}".strip(), commands
+    if earlier:
+        centre = _made(others, settings, *earlier)[0].fork()
     else:
-        centre = DataCentre()
-        run(centre, "up", f"cp-1 {others}", kubernetesVersion=OLD, **json.loads(settings)).require_success()
-    return centre
+        centre = created(machines, **json.loads(settings)).centre
+    return centre, run(centre, last, machines).require_success()
 
 
 def running(others: str, *commands: str, **settings: object) -> DataCentre:
     """Return a cluster on cp-1 and the other machines, which ran the commands after its backup."""
-    return _made(others, json.dumps(settings), (BACKUP, *commands)).fork()
+    return _made(others, json.dumps(settings), BACKUP, *commands)[0].fork()
+
+
+def result_of(others: str, command: str) -> Result:
+    """Return what the command has done in `running(others, command)`."""
+    return _made(others, "{}", BACKUP, command)[1]
 
 
 def lose(centre: DataCentre, *names: str) -> DataCentre:
@@ -92,7 +96,7 @@ def test_a_newer_kubelet_is_reported_and_then_replaced_after_a_drain() -> None:
 
 
 @pytest.mark.parametrize("others", [long(WORKERS), DEDICATED])
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.chaos) for n in range(1, 12))])
+@pytest.mark.parametrize("seed", [long(0), *(pytest.param(n, marks=pytest.mark.chaos) for n in range(1, 12))])
 def test_a_killed_restore_resumes_on_new_and_surviving_machines(others: str, seed: int) -> None:
     centre, machines = lose(running(others, UPGRADE)), f"cp-2 {others} w-3"
     chance = random.Random(seed)  # noqa: S311
@@ -103,11 +107,11 @@ def test_a_killed_restore_resumes_on_new_and_surviving_machines(others: str, see
 
 
 @pytest.mark.parametrize(
-    ("progress", "is_finished"), [(0.4, True), (0.7, False), long(0.4, False), long(0.7, True)]
+    ("progress", "is_finished"), [(0.4, True), long(0.7, False), long(0.4, False), long(0.7, True)]
 )
 def test_an_upgrade_that_the_backup_interrupted_can_be_resumed(progress: float, is_finished: bool) -> None:
     centre, old, new = running(WORKERS), f"cp-1 {WORKERS}", f"cp-2 {WORKERS}"
-    run(centre, UPGRADE, old, kill_after=int(progress * len(run(centre.fork(), UPGRADE, old).changes)))
+    run(centre, UPGRADE, old, kill_after=int(progress * len(result_of(WORKERS, UPGRADE).changes)))
     run(centre, BACKUP, old).require_success()
     if is_finished:
         run(centre, UPGRADE, old).require_success()
@@ -121,8 +125,8 @@ def test_an_upgrade_that_the_backup_interrupted_can_be_resumed(progress: float, 
 
 
 def test_survivors_keep_other_settings_until_the_next_up() -> None:
-    centre, machines = running(WORKERS), f"cp-2 {WORKERS}"
-    run(centre, "up", f"cp-1 {WORKERS}", kubelet={"maxPods": 77}).require_success()
+    centre, machines = running(WORKER), f"cp-2 {WORKER}"
+    run(centre, "up", f"cp-1 {WORKER}", kubelet={"maxPods": 77}).require_success()
     assert "keeps settings" in run(lose(centre), f"{RESTORE} --dry-run", machines).text
     assert not stopped_kubelets(run(centre, RESTORE, machines).require_success())
     assert b"maxPods: 77" in centre["w-1"].content(kubelet_service.CONFIG)
@@ -130,7 +134,8 @@ def test_survivors_keep_other_settings_until_the_next_up() -> None:
     check_complete(centre, machines, OLD)
 
 
-@pytest.mark.parametrize("others", [WORKERS, long(DEDICATED)])
+@pytest.mark.long
+@pytest.mark.parametrize("others", [WORKERS, DEDICATED])
 def test_the_same_backup_can_be_restored_twice(others: str) -> None:
     centre = running(others)
     for lost, new in (("cp-1", "cp-2"), ("cp-2", "cp-3")):
@@ -139,9 +144,9 @@ def test_the_same_backup_can_be_restored_twice(others: str) -> None:
         check_complete(centre, f"{new} {others} w-3", OLD)
 
 
-@pytest.mark.parametrize("taints", [[], [{"key": "rack", "value": "7", "effect": "NoSchedule"}]])
+@pytest.mark.parametrize("taints", [[], long([{"key": "rack", "value": "7", "effect": "NoSchedule"}])])
 def test_a_machine_that_takes_over_a_node_keeps_its_taints(taints: list[object]) -> None:
-    centre = running(WORKERS)
+    centre = running(WORKER)
     store = centre.cluster_of("cp-1")
     node = store.get("nodes", "cp-1")
     store.put("nodes", {**node, "spec": {**node["spec"], "taints": taints}})
@@ -154,20 +159,26 @@ def test_a_machine_that_takes_over_a_node_keeps_its_taints(taints: list[object])
 
 
 def test_an_interrupted_local_restore_has_forgotten_the_original_machines() -> None:
-    centre = running(WORKERS)
+    centre = running(WORKER)
     env = {"KUBEBOOT_FAIL": "cluster/kubeboot-config:journal:error"}
     assert centre.run(f"{RESTORE} {COPY}", on="cp-2", env=env).code == 1
     secret = centre.cluster_of("cp-2").get("secrets", f"kube-system/{record.NAME}")
     assert record.decode(secret["data"][record.MACHINES_KEY]) == ()
 
 
-@pytest.mark.parametrize(
-    ("others", "listed"), [(WORKERS, "w-2"), (DEDICATED, "lb-1"), ("e-1", "e-1"), ("e-1", "")]
-)
-def test_a_running_cluster_is_found_after_its_control_plane_was_replaced(others: str, listed: str) -> None:
+@functools.cache
+def moved_to_cp_3(others: str) -> DataCentre:
     centre = running(others)
     run(centre, "up", f"cp-1 cp-3 {others}").require_success()
     run(centre, "up --yes", f"cp-3 {others}").require_success()
+    return centre
+
+
+@pytest.mark.parametrize(
+    ("others", "listed"), [(WORKER, "w-1"), long(DEDICATED, "lb-1"), ("e-1", "e-1"), ("e-1", "")]
+)
+def test_a_running_cluster_is_found_after_its_control_plane_was_replaced(others: str, listed: str) -> None:
+    centre = moved_to_cp_3(others).fork()
     check_refused(run(centre, RESTORE, f"cp-2 {listed}"), "FormerControlPlane", centre["cp-3"].address)
     check_refused(run(centre, f"{RESTORE} --ignore-preflight-errors=all", f"cp-2 {listed}"), "must not take")
 
@@ -184,12 +195,18 @@ def test_a_copy_gets_neither_the_virtual_ip_nor_the_upload_destination() -> None
     assert settings_of(centre, "cp-3").etcd.snapshots.command
 
 
-@pytest.mark.parametrize("listed", [DEDICATED, "lb-1 w-1"])
-def test_a_surviving_etcd_provides_the_version_and_the_settings(listed: str) -> None:
+@functools.cache
+def with_newer_etcd() -> DataCentre:
     centre = running(DEDICATED)
     run(centre, "up", f"cp-1 {DEDICATED}", kubelet={"maxPods": 77}).require_success()
     run(centre, UPGRADE, f"cp-1 {DEDICATED}").require_success()
-    assert not stopped_kubelets(run(lose(centre), RESTORE, f"cp-2 {listed}").require_success())
+    return lose(centre)
+
+
+@pytest.mark.parametrize("listed", [DEDICATED, "lb-1 w-1"])
+def test_a_surviving_etcd_provides_the_version_and_the_settings(listed: str) -> None:
+    centre = with_newer_etcd().fork()
+    assert not stopped_kubelets(run(centre, RESTORE, f"cp-2 {listed}").require_success())
     assert settings_of(centre, "cp-2").kubelet["maxPods"] == 77
     check_complete(centre, f"cp-2 {listed}", NEW)
 
@@ -201,10 +218,16 @@ def test_keys_that_do_not_fit_a_surviving_etcd_are_refused(rotation: str) -> Non
         check_refused(run(centre, RESTORE, machines), "newer than the backup")
 
 
-@pytest.mark.parametrize("command", ["up", UPGRADE, "certs rotate-ca encryption"])
+@functools.cache
+def restored_without_w_2() -> DataCentre:
+    centre = lose(running(WORKERS), "cp-1", "w-2")
+    assert run(centre, RESTORE, f"cp-2 {WORKERS}").code == 1
+    return centre
+
+
+@pytest.mark.parametrize("command", [long("up"), long(UPGRADE), "certs rotate-ca encryption"])
 def test_a_rerun_keeps_what_has_changed_since_the_first_run(command: str) -> None:
-    centre, machines = lose(running(WORKERS), "cp-1", "w-2"), f"cp-2 {WORKERS}"
-    assert run(centre, RESTORE, machines).code == 1
+    centre, machines = restored_without_w_2().fork(), f"cp-2 {WORKERS}"
     run(centre, "up --limit cp-2,cp-3,w-1", f"{machines} cp-3", kubelet={"maxPods": 77}).require_success()
     if command != "up":
         run(
@@ -221,11 +244,10 @@ def test_a_rerun_keeps_what_has_changed_since_the_first_run(command: str) -> Non
 
 
 def test_a_backup_from_before_a_ca_rotation_is_refused_with_a_way_out() -> None:
-    centre, machines = running(WORKERS), f"cp-2 {WORKERS}"
-    assert "kubeboot backup create" in run(centre, "certs rotate-ca ca", f"cp-1 {WORKERS}").text
+    centre, machines = running(WORKER), f"cp-2 {WORKER}"
+    assert "kubeboot backup create" in run(centre, "certs rotate-ca ca", f"cp-1 {WORKER}").text
     check_refused(run(lose(centre), RESTORE, machines), "BackupBeforeRotation")
-    for name in WORKERS.split():
-        centre.run("reset --force --yes", on=name).require_success()
+    centre.run("reset --force --yes", on=WORKER).require_success()
     run(centre, RESTORE, machines).require_success()
     check_complete(centre, machines, OLD)
 
@@ -233,12 +255,12 @@ def test_a_backup_from_before_a_ca_rotation_is_refused_with_a_way_out() -> None:
 @pytest.mark.parametrize("subject", ["ca", "sa"])
 @pytest.mark.parametrize(
     ("saved", "reached"),
-    [("", "trust"), long("trust", "trust"), ("trust", "distrust"), long("sign", "distrust")],
+    [long("", "trust"), long("trust", "trust"), ("trust", "distrust"), long("sign", "distrust")],
 )
 def test_survivors_reconnect_from_a_later_stage_of_a_rotation(subject: str, saved: str, reached: str) -> None:
-    rotate, machines = f"certs rotate-ca {subject}", f"cp-2 {WORKERS}"
+    rotate, machines = f"certs rotate-ca {subject}", f"cp-2 {WORKER}"
     before = (f"{rotate} --until {saved}", BACKUP) if saved else ()
-    centre = lose(running(WORKERS, *before, f"{rotate} --until {reached}"))
+    centre = lose(running(WORKER, *before, f"{rotate} --until {reached}"))
     run(centre, RESTORE, machines).require_success()
     assert centre.cluster_of("w-1") is centre.cluster_of("cp-2")
     run(centre, rotate, machines).require_success()
@@ -265,7 +287,7 @@ def test_the_machines_of_a_user_managed_etcd_are_left_alone() -> None:
     run(centre, "plan", "cp-2 e-1").require_success()
 
 
-@pytest.mark.parametrize("stage", ["trust", "sign"])
+@pytest.mark.parametrize("stage", [long("trust"), "sign"])
 def test_a_ca_rotation_resumes_with_a_surviving_etcd(stage: str) -> None:
     centre = lose(running(DEDICATED, f"certs rotate-ca ca --until {stage}", BACKUP))
     for command in (RESTORE, "certs rotate-ca ca", "plan"):
@@ -273,8 +295,8 @@ def test_a_ca_rotation_resumes_with_a_surviving_etcd(stage: str) -> None:
 
 
 def test_three_control_planes_and_a_worker_that_is_newer_than_the_backup_need_no_second_run() -> None:
-    centre, machines = running(WORKERS), f"cp-2 cp-3 cp-4 {WORKERS} w-3"
-    run(centre, "up", f"cp-1 {WORKERS} w-3").require_success()
+    centre, machines = running(WORKER), f"cp-2 cp-3 cp-4 {WORKER} w-3"
+    run(centre, "up", f"cp-1 {WORKER} w-3").require_success()
     assert (
         "w-3: the restored cluster has no such Node"
         in run(lose(centre), RESTORE, machines).require_success().text
@@ -295,7 +317,6 @@ def test_a_rerun_finishes_the_replacement_of_a_kubelet(step: str) -> None:
 
 
 def test_a_rerun_does_not_undo_a_part_of_a_later_rotation() -> None:
-    centre, machines = lose(running(WORKERS), "cp-1", "w-2"), f"cp-2 {WORKERS}"
-    assert run(centre, RESTORE, machines).code == 1
+    centre, machines = restored_without_w_2().fork(), f"cp-2 {WORKERS}"
     run(centre, "certs rotate-ca encryption --until trust", "cp-2 w-1").require_success()
     check_refused(run(centre, RESTORE, machines), "kubeboot certs rotate-ca encryption")

@@ -14,6 +14,7 @@ from unittest import mock
 import pytest
 
 from kubeboot.base import errors
+from kubeboot.cluster.machine.membership import Member
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.control_plane import signing_certificate
@@ -230,6 +231,32 @@ def test_a_single_machine_restore_writes_rotation_files_but_no_unrelated_files()
 def test_nodes_are_classified_as_lost_by_role_name_and_address(node: NodeInfo, is_lost: bool) -> None:
     new = (NodeSettings("cp", "192.0.2.1", "control_plane"), NodeSettings("worker", "192.0.2.2", "worker"))
     assert bool(settings.lost_nodes((node,), {each.name: each for each in new})) == is_lost
+
+
+@pytest.mark.parametrize(
+    ("first_id", "worker_id", "is_resumed"),
+    [
+        ("", "earlier", False),
+        ("", "", False),
+        ("own", "earlier", False),
+        ("own", "own", True),
+        ("own", "", True),
+    ],
+)
+def test_a_worker_from_another_restore_of_the_same_backup_is_a_survivor(
+    first_id: str, worker_id: str, is_resumed: bool
+) -> None:
+    """The first control plane has an id once this restore has started."""
+    first = survey.MachineState(None, is_started=bool(first_id), is_finished=False, cluster_id=first_id)
+    worker = survey.MachineState(
+        Member("worker", founded=False),
+        is_started=True,
+        is_finished=False,
+        cluster_id=worker_id,
+        is_replacing=True,
+    )
+    state = survey.relate_to_first(first, mock.Mock(role="worker"), worker)
+    assert (state.survived, state.is_replacing) == (not is_resumed, is_resumed)
 
 
 def test_a_lease_from_the_snapshot_does_not_count_as_reconnected() -> None:
