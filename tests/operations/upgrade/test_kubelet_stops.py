@@ -43,6 +43,7 @@ SKEW = {
     "kube-proxy": (0, 3),
 }
 """How many minor versions a component may be behind any API server."""
+EARLIER_RECORD = json.dumps({"source": V[35], "target": OLD, "aborted": False, "finished": False})
 
 
 def read_minors(cluster: Cluster) -> set[tuple[str, int]]:
@@ -126,7 +127,9 @@ def test_four_minors_need_one_intermediate_kubelet_upgrade() -> None:
     assert [record.target for record in way if not record.defers_kubelets] == [V[36], V[37]]
 
 
-@pytest.mark.parametrize("seed", [0, 1, 2, *(pytest.param(n, marks=pytest.mark.chaos) for n in range(3, 60))])
+@pytest.mark.parametrize(
+    "seed", [0, long(1), 2, *(pytest.param(n, marks=pytest.mark.chaos) for n in range(3, 60))]
+)
 def test_a_killed_upgrade_can_resume_finish_at_an_earlier_minor_or_roll_back(seed: int) -> None:
     draw = random.Random(seed)  # noqa: S311 - repeatable
     cluster = watched(35 if seed < 3 else draw.randint(33, 35))
@@ -138,14 +141,18 @@ def test_a_killed_upgrade_can_resume_finish_at_an_earlier_minor_or_roll_back(see
     require_only(cluster, end)
 
 
-@pytest.mark.parametrize(("line", "end", "drains"), [(UPGRADE, NEW, 2), (ABORT, V[35], 0)])
+def test_a_record_from_an_earlier_kubeboot_defers_no_kubelets() -> None:
+    record = Upgrade.decode({"metadata": {"annotations": {Upgrade.ANNOTATION: EARLIER_RECORD}}})
+    assert record == Upgrade(V[35], OLD) and not record.defers_kubelets
+
+
+@pytest.mark.parametrize(("line", "end", "drains"), [(UPGRADE, NEW, 2), long(ABORT, V[35], 0)])
 def test_a_record_from_an_earlier_kubeboot_upgrades_kubelets_to_its_target_minor(
     line: str, end: str, drains: int
 ) -> None:
     cluster = watched(35)
     assert cluster.run(f"upgrade apply {OLD}", listen=at("upgrade/cordon", kill)).code == KILLED
-    fields = {"source": V[35], "target": OLD, "aborted": False, "finished": False}
-    cluster.write_record(Upgrade(V[35], OLD), json.dumps(fields))
+    cluster.write_record(Upgrade(V[35], OLD), EARLIER_RECORD)
     assert cluster.run(line).require_success().drained == ["cp-1"] * drains
     require_only(cluster, end)
 

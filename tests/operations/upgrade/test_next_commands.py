@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import functools
 import re
 
 import pytest
 
+from kubeboot.config.versions import RELEASES
 from kubeboot.operations.upgrade import stages
+from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import DataCentre, Result
 from tests.variants import long
 
@@ -17,12 +18,8 @@ HA = "cp-1 cp-2 cp-3 w-1"
 NODE = "sudo kubeboot upgrade node"
 
 
-@functools.cache
-def created(machines: str, version: str) -> DataCentre:
-    centre = DataCentre()
-    centre.run(f"up --config {centre.config(machines, kubernetesVersion=version)}").require_success()
-    centre.run_timers()
-    return centre
+def created(machines: str, minor: str) -> DataCentre:
+    return clusters.created(machines, RELEASES[int(minor.removeprefix("1."))].version).centre
 
 
 def read_versions(centre: DataCentre) -> set[str]:
@@ -58,9 +55,10 @@ def follow(centre: DataCentre, machines: str, line: str, on: str = "cp-1") -> Re
     ],
 )
 def test_the_listed_commands_finish_the_upgrade(machines: str, version: str, first: str) -> None:
-    centre = created(machines, version).fork()
+    centre = created(machines, version)
     assert "next, run" not in follow(centre, machines, "upgrade apply 1.37", first).text
-    assert read_versions(centre) == read_versions(created(machines, "1.37"))
+    new = created(re.sub(r" (cp|w)-[23]", "", machines), "1.37")  # One machine of each role has all versions.
+    assert read_versions(centre) == read_versions(new)
     centre.run(f"upgrade plan 1.37 --config {centre.config(machines)}").require_success()
 
 
@@ -68,7 +66,7 @@ def test_the_listed_commands_finish_the_upgrade(machines: str, version: str, fir
 @pytest.mark.parametrize("machines", ["cp-1 w-1", HA])
 @pytest.mark.parametrize("is_finished", [False, True])
 def test_the_listed_commands_finish_a_rollback(machines: str, is_finished: bool) -> None:
-    centre = created(machines, "1.36").fork()
+    centre = created(machines, "1.36")
     if is_finished:
         follow(centre, machines, "upgrade apply 1.37")
     else:
@@ -83,7 +81,7 @@ def test_the_listed_commands_finish_a_rollback(machines: str, is_finished: bool)
 def test_offline_workers_get_their_images_before_the_control_plane_continues(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    centre = created("cp-1 w-1", "1.36").fork()
+    centre = created("cp-1 w-1", "1.36")
     # The simulated kubelets do not list their images in the Node's status.
     monkeypatch.setattr(stages, "_images", lambda node: set(centre[node["metadata"]["name"]].image_table))
     bundle = centre.write("site.bundle", "")
@@ -97,10 +95,11 @@ def test_offline_workers_get_their_images_before_the_control_plane_continues(
 
 
 def test_json_lists_the_commands_until_they_have_run() -> None:
-    centre = created(HA, "1.36").fork()
+    centre = created(HA, "1.36")
+    host = centre["cp-1"].hostname
     for state in ("changed", "ok"):
         result = centre.run("upgrade apply 1.37 -o json", on="cp-1").require_success().events[-1]
-        assert [(each["host"], each["state"]) for each in result["hosts"]] == [("cp-1", state)]
+        assert [(each["host"], each["state"]) for each in result["hosts"]] == [(host, state)]
         assert result["next"] == [
             {"command": NODE, "machines": machines, "workstation": False}
             for machines in (["cp-2", "cp-3"], ["cp-1", "cp-2"], ["w-1"])
@@ -109,14 +108,14 @@ def test_json_lists_the_commands_until_they_have_run() -> None:
 
 
 def test_an_inventory_that_lacks_a_control_plane_does_not_succeed() -> None:
-    centre = created(HA, "1.36").fork()
+    centre = created(HA, "1.36")
     result = centre.run(f"upgrade apply 1.37 --config {centre.config('cp-1 cp-2 w-1')}")
     assert result.code == 1 and "the API servers on cp-3 are older" in result.text
 
 
 @pytest.mark.long
 def test_an_unhealthy_cluster_still_fails_the_step() -> None:
-    centre = created(HA, "1.36").fork()
+    centre = created(HA, "1.36")
     centre.run("upgrade apply 1.37", on="cp-1").require_success()
     centre["cp-3"].power_off()
     result = centre.run("upgrade node", on="cp-2")
