@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.clusters import created
 from tests.fakes.datacentre.etcd import Etcd
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -14,9 +14,8 @@ MACHINES = "cp-1 cp-2 cp-3"
 
 
 def test_every_member_returns_to_the_old_ca_without_a_loss_of_quorum() -> None:
-    centre, had_quorum = DataCentre(), set()
+    centre, had_quorum = created(MACHINES).centre, set()
     config = centre.config(MACHINES)
-    centre.run(f"up --config {config}").require_success()
     authority = centre["cp-1"].read(CA)
     centre.watch = lambda: had_quorum.add(any(member.is_ready() for member in centre.running(Etcd)))
     for command in ("certs rotate-ca etcd-ca --until sign", "certs rotate-ca etcd-ca --undo", "plan"):
