@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import graphlib
+import itertools
 import json
 import random
 import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from typing import Any
 
 import pytest
 
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.engine import journal, plan
+from kubeboot.engine import undo as engine_undo
 from kubeboot.engine.execute import RunContext, execute_step
 from kubeboot.engine.failpoints import FailpointCallback, LeavePartialState
 from kubeboot.engine.step import Step, View
@@ -29,6 +33,7 @@ from tests.fakes.commands import (
     TOKEN,
     Command,
     a_machine,
+    after,
     go,
     quiet,
     reset_of,
@@ -50,6 +55,25 @@ def _equal_journals_are_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     undos, written = journal._undos, journal._written
     monkeypatch.setattr(journal, "_undos", lambda data, kind: undos(START.sub(b"", data), kind))
     monkeypatch.setattr(journal, "_written", lambda data: written(START.sub(b"", data)))
+
+
+@pytest.fixture
+def _equal_entries_are_decoded_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The journals of one run differ only in their last lines."""
+    monkeypatch.setattr(journal, "_load", functools.cache(journal._load))
+    monkeypatch.setattr(journal, "_is_well_formed", cached_by_identity(journal._is_well_formed))
+    monkeypatch.setattr(engine_undo, "decode", cached_by_identity(engine_undo.decode))
+
+
+def cached_by_identity(function: Callable[[Any], object]) -> Callable[[Any], object]:
+    known: dict[int, tuple[object, object]] = {}
+
+    def cached(argument: object) -> object:
+        if id(argument) not in known:
+            known[id(argument)] = argument, function(argument)  # The reference prevents a reuse of the id.
+        return known[id(argument)][1]
+
+    return cached
 
 
 def ready(
@@ -80,7 +104,10 @@ def see(world: World, step: Step) -> View:
 
 
 def step_by_step(command: Command) -> int:
-    """Kill each step at each failpoint, rerun it on a copy of the resulting state, and count the cases."""
+    """Kill each step at each failpoint, rerun it on a copy of the resulting state, and count the cases.
+
+    Successive failpoints that leave the same state share one rerun.
+    """
     world, spare, count = command.make(), command.make(), 0
     vals, context = Values(), RunContext(Values(), quiet, threading.Event())
     book = journal.Journal(world.host)
@@ -99,16 +126,18 @@ def step_by_step(command: Command) -> int:
 
         watched = dataclasses.replace(context, values=vals, failpoints=FailpointCallback(reach))
         execute_step(step, world.target(step.on), book, watched)
+        count += len(left)
+        if not left:
+            continue
         made, undone = essence(world), set(undoing(world))
-        for operation, state in left:
+        for state, same in itertools.groupby(left, key=lambda each: each[1]):
             spare.restore(state)
             again = journal.Journal(spare.host)
             again.begin(command.name)
             execute_step(step, spare.target(step.on), again, dataclasses.replace(context, values=vals))
-            where = f"{command.name} killed at {step.id}:{operation}"
+            where = f"{command.name} killed at {step.id}:{', '.join(operation for operation, _ in same)}"
             assert differing(made, essence(spare)) == {}, where
             assert set(undoing(spare)) >= undone, where
-            count += 1
     return count
 
 
@@ -154,6 +183,7 @@ COMMANDS = (INIT, JOIN, ETCD, FURTHER)
 by_name = pytest.mark.parametrize("command", COMMANDS, ids=lambda c: c.name)
 
 
+@pytest.mark.usefixtures("_equal_entries_are_decoded_once")
 @by_name
 def test_each_step_killed_at_each_failpoint_is_completed_by_one_more_run(command: Command) -> None:
     assert step_by_step(command) > 200
@@ -170,7 +200,7 @@ def in_random_order(command: Command, seed: int) -> World:
 
 
 @by_name
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, long(1), long(2)])
 def test_any_order_of_the_graph_has_the_same_result_and_can_be_reset(command: Command, seed: int) -> None:
     world = in_random_order(command, seed)
     assert differing(command.made, essence(world)) == {}
@@ -178,7 +208,7 @@ def test_any_order_of_the_graph_has_the_same_result_and_can_be_reset(command: Co
     assert differing(command.before, bare(world)) == {}
 
 
-@pytest.mark.parametrize("command", [*COMMANDS[:2], *map(long, COMMANDS[2:])], ids=lambda c: c.name)
+@pytest.mark.parametrize("command", [INIT, *map(long, COMMANDS[1:])], ids=lambda c: c.name)
 def test_a_run_killed_anywhere_can_be_reset_or_run_again(command: Command) -> None:
     for place in sampled(command.clean[1]):
         converges(command, place)
@@ -229,7 +259,7 @@ def test_a_reset_killed_while_removing_its_state_is_finished_by_the_next_one() -
 @by_name
 @pytest.mark.parametrize("state", ["failed", "deactivating"])
 def test_reset_leaves_every_removed_service_inactive(command: Command, state: str) -> None:
-    world = in_random_order(command, 0)
+    world = after(command)()
     systemd = world.host.systemd
     names = re.findall(r"(?m)^/etc/systemd/system/([^/\n]+\.service)$", "\n".join(world.host.files))
     assert len(names) > 2
