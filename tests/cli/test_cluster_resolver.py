@@ -15,6 +15,7 @@ import pytest
 from kubeboot.base import yaml_text
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.hints.mentions import FLAGS
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -126,11 +127,17 @@ def every_command(*quick: str) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("command", cases)
 
 
-@every_command("down", "up", "token create", "addon disable", "kubeconfig", "backup create", "exec")
+def every_pair(complete: str, *sampled: str) -> pytest.MarkDecorator:
+    """By default, one command gets all pairs, and each of the sampled commands gets every fifth pair."""
+    cases = [(name, 1) if name == complete else long(name, 1) for name in COMMANDS]
+    return pytest.mark.parametrize(("command", "stride"), [*cases, *((name, 5) for name in sampled)])
+
+
+@every_pair("down", "up", "token create", "addon disable", "kubeconfig", "backup create", "exec")
 def test_a_typed_option_beats_a_variable_and_other_disagreements_are_refused(
-    centre: DataCentre, command: str
+    centre: DataCentre, command: str, stride: int
 ) -> None:
-    for first, second in pairs(command):
+    for first, second in itertools.islice(pairs(command), 0, None, stride):
         result = run(centre, command, (first, "test"), (second, "prod"))
         is_refusal = is_refused(result) or (command == "restore" and "KB_MEMBER" in result.err)
         case = (first, second, result.text)
@@ -144,9 +151,9 @@ def test_a_typed_option_beats_a_variable_and_other_disagreements_are_refused(
             assert "prod-cp-1" not in result.out and ADDRESSES["prod"] not in result.out, case
 
 
-@every_command("down", "token create")
-def test_sources_that_agree_are_accepted(centre: DataCentre, command: str) -> None:
-    for first, second in pairs(command):
+@every_pair("down", "token create")
+def test_sources_that_agree_are_accepted(centre: DataCentre, command: str, stride: int) -> None:
+    for first, second in itertools.islice(pairs(command), 0, None, stride):
         result = run(centre, command, (first, "prod"), (second, "prod"))
         is_exclusive = first.is_typed == second.is_typed and "--config" not in (first.flag, second.flag)
         assert not is_refused(result) or (is_exclusive and result.code == 2), (first, second, result.text)

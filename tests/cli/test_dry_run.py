@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -28,8 +28,10 @@ from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fakes.internet import Internet, a_release
 from tests.host.ssh.test_interactive import configure
+from tests.variants import long
 
 TOKEN = "abcdef.0123456789abcdef"
+PREVIEWS: dict[str, tuple[str, dict[str, str]]] = {"flag": ("--dry-run", {}), "variable": ("--yes", VARIABLE)}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -176,12 +178,17 @@ def test_every_changing_command_has_a_preview_and_a_case() -> None:
 
 
 def check(
-    case: Case, run: Callable[..., Any], state: Callable[[], object], *more: str, **names: object
+    case: Case,
+    run: Callable[..., Any],
+    state: Callable[[], object],
+    *more: str,
+    previews: Iterable[str] = PREVIEWS,
+    **names: object,
 ) -> None:
     """Run the case with the flag and without a terminal, with the variable and --yes, and then for real."""
     command, before = case.command.split(), state()
     rest = (*more, *(word.format(**names) for word in case.words[len(command) :]))
-    for flag, env in (("--dry-run", {}), ("--yes", VARIABLE)):
+    for flag, env in (PREVIEWS[name] for name in previews):
         ran = run(*command, flag, *rest, env=env)
         assert ran.code == 0 and case.shows.format(**names) in ran.out, ran.out + ran.err
         assert state() == before and getattr(ran, "log", None) is None
@@ -215,7 +222,7 @@ def prepared(lines: tuple[str, ...]) -> DataCentre:
     return centre
 
 
-def check_in_data_centre(case: Case, changes: list[object]) -> None:
+def check_in_data_centre(case: Case, changes: list[object], previews: Iterable[str] = PREVIEWS) -> None:
     centre, machine = prepared(case.before).fork(), case.line.rpartition("$ ")[0] or "workstation"
 
     def run(*words: str, **options: Any) -> Any:
@@ -226,7 +233,7 @@ def check_in_data_centre(case: Case, changes: list[object]) -> None:
     centre[machine].on_start[snapshots.SERVICE] = save_scheduled_snapshot
     authority = centre["cp-1"].files.get("/etc/kubernetes/pki/ca.crt")
     pin = tokens.pin(authority.data) if authority else ""
-    check(case, run, lambda: (list(changes), read_tree(centre.directory)), pin=pin)
+    check(case, run, lambda: (list(changes), read_tree(centre.directory)), previews=previews, pin=pin)
 
 
 def save_scheduled_snapshot(machine: Any) -> None:
@@ -237,10 +244,12 @@ def save_scheduled_snapshot(machine: Any) -> None:
 @pytest.mark.sim
 @pytest.mark.slow
 @each(IN_A_DATA_CENTRE)
-def test_a_command_for_a_cluster(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("previews", ["variable", long("flag variable")])
+def test_a_command_for_a_cluster(case: Case, previews: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The variable comes with --yes, so that no confirmation stops a command that overlooks the dry run."""
     if case.line.endswith("snapshot save"):  # the snapshot is not on the real disk
         monkeypatch.setattr(snapshot, "file_sha256", str)
-    check_in_data_centre(case, [])
+    check_in_data_centre(case, [], previews.split())
 
 
 @pytest.mark.sim

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import shutil
 import subprocess
@@ -128,13 +129,12 @@ def test_ssh_does_not_import_invoke_but_leaves_it_to_fabric() -> None:
 
 @needs_lazy_imports
 @pytest.mark.slow
-def test_threads_that_import_lazily_define_the_same_classes() -> None:
-    eager, lazy = (
-        python(LIST_MODULES, DESCRIBE_CLASSES),
-        python(ENABLE, LIST_MODULES, IN_THREADS, DESCRIBE_CLASSES),
-    )
-    assert (eager.stderr, lazy.stderr) == ("", "")
-    assert "ClusterSpec" in eager.stdout and lazy.stdout == eager.stdout
+def test_threads_that_import_lazily_define_the_same_classes(capsys: pytest.CaptureFixture[str]) -> None:
+    with contextlib.chdir(TOP):
+        exec(LIST_MODULES + DESCRIBE_CLASSES, {})  # noqa: S102 - this process has imported them eagerly
+    eager, lazy = capsys.readouterr(), python(ENABLE, LIST_MODULES, IN_THREADS, DESCRIBE_CLASSES)
+    assert (eager.err, lazy.stderr) == ("", "")
+    assert "ClusterSpec" in eager.out and lazy.stdout == eager.out
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from collections.abc import Iterator, Sequence
 
@@ -22,11 +23,13 @@ from kubeboot.engine.events import (
     Transfer,
 )
 from kubeboot.preflight.model import Finding
-from tests.fakes.datacentre.clusters import NEW, created
+from tests.fakes.datacentre.clusters import NEW, OLD, Cluster, with_hostnames
+from tests.fakes.datacentre.large import LargeCentre
+from tests.variants import long
 
 SIZES = (21, 64, 1000)
 SCHEMES = ("w-{}", "ip-10-0-{}-7.eu-west-1.compute.internal", "Node{}", "{}")
-FLEET = " ".join(("cp-1", *(f"w-{n}" for n in range(1, 25))))
+FLEET = " ".join(("cp-1", *(f"w-{n}" for n in range(1, 23))))
 
 
 def names_of(size: int, scheme: str = "w-{}") -> list[str]:
@@ -133,12 +136,27 @@ def test_findings_that_are_alike_are_merged(size: int, scheme: str) -> None:
     assert text == whole if size <= 20 else len(text.splitlines()) == 6 and f"likewise: {names[1]}, " in text
 
 
+@functools.cache
+def fleet() -> Cluster:
+    cluster = Cluster(with_hostnames(LargeCentre(), FLEET), FLEET)
+    cluster.run("up", {"kubernetesVersion": OLD}).require_success()
+    cluster.centre.run_timers()
+    return cluster
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "line", ["status", "up", f"upgrade plan {NEW}", "os reboot --dry-run", "certs rotate-ca ca --dry-run"]
+    "line",
+    [
+        "status",
+        "up",
+        long(f"upgrade plan {NEW}"),
+        "os reboot --dry-run",
+        long("certs rotate-ca ca --dry-run"),
+    ],
 )
 def test_only_verbose_text_and_json_name_every_machine(line: str) -> None:
-    cluster = created(FLEET)
+    cluster = fleet().fork()
     command = f"{line} --config {cluster.centre.config(FLEET)}"
     brief, verbose, data = (cluster.centre.run(command + flag).text for flag in ("", " -v", " -o json"))
     assert len(re.findall(r"\bw-\d+\b", brief)) < 20 and "-v lists all" in brief
@@ -148,16 +166,16 @@ def test_only_verbose_text_and_json_name_every_machine(line: str) -> None:
 
 @pytest.mark.slow
 def test_status_details_the_node_that_is_down() -> None:
-    cluster = created(FLEET)
+    cluster = fleet().fork()
     cluster["w-17"].power_off()
     cluster.centre.wait(120)
     text = cluster.centre.run(f"status --config {cluster.centre.config(FLEET)}").text
-    assert re.search(r"^w-1 and 22 more +worker +yes", text, re.MULTILINE)
+    assert re.search(r"^w-1 and 20 more +worker +yes", text, re.MULTILINE)
     assert re.search(r"^w-17 +worker +no", text, re.MULTILINE)
 
 
 @pytest.mark.slow
 def test_verify_names_every_node_with_verbose() -> None:
-    cluster = created(FLEET)
+    cluster = fleet().fork()
     text = cluster.centre.run(f"verify -v --config {cluster.centre.config(FLEET)}").require_success().text
     assert {*FLEET.split()} <= {*re.findall(r"\w+-\d+", text)}

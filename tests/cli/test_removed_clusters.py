@@ -11,36 +11,27 @@ from pathlib import Path
 import pytest
 
 from kubeboot.base import yaml_text
+from tests.cli.saved_clusters import SINGLE, WITH_WORKER, created, removed
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 FILE = "--config cluster.yaml"
-ADDRESSES = "up --control-plane cp-1 --worker w-1"
 RECORDS = ".local/state/kubeboot/removed_clusters"
 WARNING = "warning: the machines are empty, and `down` on this computer has removed the cluster"
 
 
-@functools.cache
-def _created() -> DataCentre:
-    centre = DataCentre()
-    centre.run(ADDRESSES).require_success()
-    centre.run(f"backup create backup {PASSPHRASE}").require_success()
-    return centre
-
-
-@functools.cache
-def _removed() -> DataCentre:
-    centre = _created().fork()
-    centre.run(f"down --yes {FILE}").require_success()
+def replaced(line: str = SINGLE) -> DataCentre:
+    """The cluster was removed, and its machines were reinstalled."""
+    centre = removed(line)
     reinstall(centre)
     return centre
 
 
 @pytest.fixture
 def centre() -> DataCentre:
-    """The cluster was removed, and its machines were reinstalled."""
-    return _removed().fork()
+    return replaced()
 
 
 def reinstall(centre: DataCentre, machines: str = "cp-1 w-1") -> None:
@@ -66,11 +57,11 @@ def assert_loss_is_not_hidden(centre: DataCentre) -> None:
     assert_refused(centre.run(f"up {FILE}"), "--new-cluster")
 
 
-@pytest.mark.parametrize("line", [f"up {FILE}", ADDRESSES])
+@pytest.mark.parametrize("line", [f"up {FILE}", SINGLE])
 def test_it_permits_one_creation_with_a_warning(centre: DataCentre, line: str) -> None:
     before = text(centre)
     assert centre.run(line).require_success().err.count(WARNING) == 1
-    assert text(centre) == before == text(_created())
+    assert text(centre) == before == text(created())
     assert_loss_is_not_hidden(centre)
 
 
@@ -88,14 +79,14 @@ def test_another_workstation_needs_the_flag(centre: DataCentre) -> None:
 
 
 def test_a_dry_run_of_down_is_not_remembered() -> None:
-    centre = _created().fork()
+    centre = created()
     centre.run(f"down --dry-run {FILE}").require_success()
     assert_loss_is_not_hidden(centre)
 
 
 @pytest.mark.parametrize("end", ["unreachable", "failed", "killed"])
 def test_an_incomplete_down_is_not_remembered(end: str) -> None:
-    centre = _created().fork()
+    centre = created(WITH_WORKER)
     if end == "unreachable":
         centre["w-1"].power_off()
     elif end == "failed":
@@ -104,7 +95,8 @@ def test_an_incomplete_down_is_not_remembered(end: str) -> None:
     assert_loss_is_not_hidden(centre)
 
 
-def test_every_listed_machine_must_be_readable(centre: DataCentre) -> None:
+def test_every_listed_machine_must_be_readable() -> None:
+    centre = replaced(WITH_WORKER)
     centre["w-1"].power_off()
     for line in ("plan", "up", "up --limit cp-1"):
         assert_refused(centre.run(f"{line} {FILE}"), "was removed, but w-1 could not be examined")
@@ -113,14 +105,16 @@ def test_every_listed_machine_must_be_readable(centre: DataCentre) -> None:
 
 
 @pytest.mark.parametrize("line", ["init --single", f"restore backup {PASSPHRASE} --drill"])
-def test_every_listed_machine_must_be_empty(centre: DataCentre, line: str) -> None:
+def test_every_listed_machine_must_be_empty(line: str) -> None:
+    centre = replaced(WITH_WORKER)
     centre.run(line, on="w-1", env=elsewhere(centre)).require_success()
     result = centre.run(f"up {FILE}")
     assert result.code and not result.changes and WARNING not in result.text, result.text
 
 
-@pytest.mark.parametrize("changes", [1, 2, 5, 60])
-def test_an_interrupted_creation_resumes(centre: DataCentre, changes: int) -> None:
+@pytest.mark.parametrize("changes", [long(1), 2, long(5), 60])
+def test_an_interrupted_creation_resumes(changes: int) -> None:
+    centre = replaced(WITH_WORKER)
     assert centre.run(f"up {FILE}", kill_after=changes).code == KILLED
     centre.run(f"up {FILE}").require_success()
     assert_loss_is_not_hidden(centre)
@@ -146,7 +140,7 @@ def test_it_is_forgotten_when_a_successor_is_made(centre: DataCentre, line: str)
 
 
 def test_it_is_forgotten_when_init_makes_a_successor_on_the_workstation() -> None:
-    centre = _created().fork()
+    centre = created()
     centre.run(f"down --yes {FILE}").require_success()
     file = centre.config("", clusterID=yaml_text.load(text(centre))["clusterID"])
     centre.run(f"init --config {file}", on="cp-1").require_success()
@@ -155,7 +149,7 @@ def test_it_is_forgotten_when_init_makes_a_successor_on_the_workstation() -> Non
 
 @functools.cache
 def _replaced_by_a_colleague() -> DataCentre:
-    centre = _removed().fork()
+    centre = replaced(WITH_WORKER)
     centre.run(f"up --new-cluster {FILE}", env=elsewhere(centre)).require_success()
     admin = yaml_text.load(centre["cp-1"].content("/etc/kubernetes/admin.conf"))
     admin["clusters"][0]["cluster"]["server"] = f"https://{centre['cp-1'].address}:6443"
@@ -190,8 +184,8 @@ def test_an_unrelated_cluster_does_not_affect_it(centre: DataCentre) -> None:
 
 
 def test_the_removal_of_a_copy_does_not_hide_the_loss_of_the_original() -> None:
-    centre = _created().fork()
-    centre.write("copy.yaml", text(centre).replace("cp-1", "cp-2").replace("w-1", "w-2"))
+    centre = created()
+    centre.write("copy.yaml", text(centre).replace("cp-1", "cp-2"))
     for line in ("up --new-cluster", "down --yes"):
         centre.run(f"{line} --config copy.yaml").require_success()
     assert_loss_is_not_hidden(centre)
@@ -208,14 +202,14 @@ def test_it_follows_the_machines_to_a_read_only_checkout(centre: DataCentre) -> 
 
 
 def test_it_follows_the_file_to_new_addresses() -> None:
-    centre = _created().fork()
+    centre = created()  # A fork after `down` would give the file another path.
     centre.run(f"down --yes {FILE}").require_success()
-    centre.write("cluster.yaml", text(centre).replace("cp-1", "cp-2").replace("w-1", "w-2"))
+    centre.write("cluster.yaml", text(centre).replace("cp-1", "cp-2"))
     assert centre.run(f"plan {FILE}").code == 10
 
 
 def test_it_is_kept_in_the_state_directory() -> None:
-    centre = _created().fork()
+    centre = created()
     env = {"XDG_STATE_HOME": f"{centre.directory}/state"}
     centre.run(f"down --yes {FILE}", env=env).require_success()
     assert_loss_is_not_hidden(centre)
@@ -223,7 +217,7 @@ def test_it_is_kept_in_the_state_directory() -> None:
 
 
 def test_down_succeeds_if_it_cannot_write_the_record() -> None:
-    centre = _created().fork()
+    centre = created()
     result = centre.run(f"down --yes {FILE}", env={"XDG_STATE_HOME": os.devnull}).require_success()
     assert re.search(r"warning: the removal cannot be recorded .* --new-cluster", result.err)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import os
 import random
 from collections.abc import Iterator
@@ -11,7 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
+from tests.cli.saved_clusters import created
+from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Result
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -23,19 +24,11 @@ MOVES = {
 }
 
 
-@functools.cache
-def _created() -> DataCentre:
-    centre = DataCentre()
-    centre.run("up --control-plane cp-1").require_success()
-    centre.run(f"backup create backup {PASSPHRASE}").require_success()
-    return centre
-
-
 class Pipeline:
     """Each command gets the file of the first day, in one of the ways in which it can be passed."""
 
     def __init__(self, seed: int) -> None:
-        self.centre, self.dice, self.state = _created().fork(), random.Random(seed), "running"  # noqa: S311
+        self.centre, self.dice, self.state = created(), random.Random(seed), "running"  # noqa: S311
         self.committed = Path(self.centre.directory, "cluster.yaml").read_text()
         self.paths = [Path(self.centre.directory, name) for name in ("cluster.yaml", "copy.yaml")]
         self.paths[1].write_text(self.committed)
@@ -81,7 +74,7 @@ class Pipeline:
         assert (result.code, result.changes) == (code, []) and text in result.text, result.text
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 30))])
+@pytest.mark.parametrize("seed", [long(0), 1, *map(long, range(2, 30))])
 def test_the_file_never_changes_and_never_hides_a_loss(seed: int) -> None:
     pipeline = Pipeline(seed)
     for _ in range(8):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import json
 import re
 import shutil
@@ -14,7 +13,9 @@ import pytest
 from kubeboot.base import yaml_text
 from kubeboot.components.cluster import succession
 from kubeboot.migrations import saved_files as earlier_files
+from tests.cli.saved_clusters import WITH_WORKER, created, removed
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -24,17 +25,9 @@ RESTORE = f"restore backup {PASSPHRASE} --config cluster.yaml"
 FORMER = "--ignore-preflight-errors FormerControlPlane"
 
 
-@functools.cache
-def _created() -> DataCentre:
-    centre = DataCentre()
-    centre.run(UP).require_success()
-    centre.run(f"backup create backup {PASSPHRASE}").require_success()
-    return centre
-
-
 @pytest.fixture
 def centre() -> DataCentre:
-    return _created().fork()
+    return created()
 
 
 def text(centre: DataCentre, name: str) -> str:
@@ -59,11 +52,10 @@ def as_saved_by_an_earlier_version(centre: DataCentre) -> None:
     centre.write("cluster.yaml", f"# Apply changes with `kubeboot up --config cluster.yaml`.\n{body}")
 
 
-@pytest.mark.parametrize("end", ["down", "reinstalled", "earlier version"])
-def test_a_trials_files_cannot_change_its_successor(centre: DataCentre, end: str) -> None:
-    if end == "down":
-        centre.run("down --yes --config cluster.yaml").require_success()
-    else:
+@pytest.mark.parametrize("end", ["down", long("reinstalled"), "earlier version"])
+def test_a_trials_files_cannot_change_its_successor(end: str) -> None:
+    centre = removed() if end == "down" else created()
+    if end != "down":
         centre.install("cp-1")
     if end == "earlier version":
         as_saved_by_an_earlier_version(centre)
@@ -79,10 +71,10 @@ def test_the_file_of_an_earlier_version_gets_its_id(centre: DataCentre) -> None:
     assert_current(centre)
 
 
-@pytest.mark.parametrize("line", [UP, "up --config cluster.yaml", RESTORE])
-def test_the_files_serve_the_next_cluster_also_after_a_kill(centre: DataCentre, line: str) -> None:
-    for _ in range(2):
-        centre.run("down --yes --config cluster.yaml").require_success()
+@pytest.mark.parametrize("line", [long(UP), "up --config cluster.yaml", RESTORE])
+def test_the_files_serve_the_next_cluster_also_after_a_kill(line: str) -> None:
+    centre = removed()
+    centre.run("down --yes --config cluster.yaml").require_success()  # A second `down` keeps the record.
     assert_refused(centre.run("status", env=SAVED), "was removed", "kubeboot up --config")
     assert_refused(centre.run("upgrade plan"), "was removed")
     for changes in (1, 60):
@@ -179,7 +171,7 @@ def test_a_layer_that_keeps_a_machine_does_not_hide_a_loss(centre: DataCentre) -
     assert_refused(centre.run(f"up --config cluster.yaml --config {layer}"), "more.yaml --new-cluster")
 
 
-@pytest.mark.parametrize("flag", ["", "--new-cluster"])
+@pytest.mark.parametrize("flag", ["", long("--new-cluster")])
 def test_a_copied_directory_gets_its_own_kubeconfig(centre: DataCentre, flag: str) -> None:
     Path(centre.directory, "staging").mkdir()
     copy = text(centre, "cluster.yaml").replace("cp-1", "cp-2")
@@ -208,11 +200,9 @@ def test_a_copy_with_other_machines_does_not_stand_for_the_original(centre: Data
 
 
 def test_the_file_works_on_the_workers_of_its_cluster_and_of_a_successor() -> None:
-    centre = DataCentre()
-    centre.run(f"{UP} --worker w-1").require_success()
-    for lines in ((), ("down --yes --config cluster.yaml", "up")):
-        for line in lines:
-            centre.run(line).require_success()
+    first, successor = created(WITH_WORKER), removed(WITH_WORKER)
+    successor.run("up").require_success()
+    for centre in (first, successor):
         centre.run("status --config cluster.yaml", on="w-1").require_success()
 
 
@@ -229,8 +219,7 @@ def test_a_change_warns_if_the_directory_has_another_cluster(centre: DataCentre)
 
 
 def test_a_worker_that_down_has_missed_is_named() -> None:
-    centre = DataCentre()
-    centre.run(f"{UP} --worker w-1").require_success()
+    centre = created(WITH_WORKER)
     centre["w-1"].power_off()
     assert centre.run("down --yes --config cluster.yaml").code == 1
     centre.fork().run("up --limit cp-1").require_success()
@@ -240,7 +229,7 @@ def test_a_worker_that_down_has_missed_is_named() -> None:
     centre.run("up").require_success()
 
 
-@pytest.mark.parametrize("changes", [2, 10])
+@pytest.mark.parametrize("changes", [2, long(10)])
 def test_an_interrupted_first_run_keeps_its_id(changes: int) -> None:
     centre = DataCentre()
     assert centre.run(UP, kill_after=changes).code == KILLED
