@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from unittest import mock
 
 import pytest
@@ -22,6 +22,7 @@ from tests.fakes.commands import INIT, after, init_plan
 from tests.fakes.deaths import Killed
 from tests.fakes.drift import announced, look, rerun, rerun_until
 from tests.fakes.world import World
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -156,6 +157,26 @@ DRIFTS: dict[str, tuple[Change, set[str]]] = {
 }
 
 
+RERUN_BY_DEFAULT = (
+    "a manifest edited",
+    "a manifest deleted",
+    "a key's mode",
+    "the kubelet stopped",
+    "containerd with old settings",
+    "the kubelet's config edited",
+    "its certificate gone",
+    "containerd's config edited",
+    "runc replaced",
+    "haproxy's base and config edited",
+    "haproxy without servers",
+    "haproxy's timer edited",
+)
+
+
+def cases(names: Iterable[str]) -> list[object]:
+    return [name if name in RERUN_BY_DEFAULT else long(name) for name in names]
+
+
 def restarted(step: str, before: dict[str, object], now: dict[str, object]) -> bool:
     name = step if step in UNITS else f"{PODS.get(step, step).rpartition('/')[2]}.yaml"
     return before[name] != now[name]
@@ -166,7 +187,16 @@ def test_after_a_clean_run_a_dry_run_reports_nothing() -> None:
     assert look(world, init_plan(world)) == {}
 
 
-@pytest.mark.parametrize("name", DRIFTS)
+@pytest.mark.parametrize("name", [name for name in DRIFTS if name not in RERUN_BY_DEFAULT])
+def test_a_dry_run_sees_the_drift_and_announces_its_restarts(name: str) -> None:
+    change, restarts = DRIFTS[name]
+    world = after(INIT)()
+    change(world)
+    said = look(world, INIT.steps)
+    assert said and announced(said) == restarts
+
+
+@pytest.mark.parametrize("name", cases(DRIFTS))
 def test_a_dry_run_reports_what_the_rerun_does(name: str) -> None:
     change, restarts = DRIFTS[name]
     world, plan = after(INIT)(), INIT.steps
@@ -185,7 +215,9 @@ def test_a_dry_run_reports_what_the_rerun_does(name: str) -> None:
     assert look(world, plan) == {}, "and then nothing is left"
 
 
-@pytest.mark.parametrize("name", [name for name, (_, restarts) in DRIFTS.items() if restarts & UNITS.keys()])
+@pytest.mark.parametrize(
+    "name", cases(name for name, (_, restarts) in DRIFTS.items() if restarts & UNITS.keys())
+)
 def test_a_restart_is_not_lost_if_the_run_is_killed_after_the_repair(name: str) -> None:
     change, [service] = DRIFTS[name]
     world, plan = after(INIT)(), INIT.steps

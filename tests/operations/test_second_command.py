@@ -30,6 +30,7 @@ from tests.fakes.typed_worlds import (
     together,
 )
 from tests.fakes.world import World
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -137,11 +138,11 @@ def test_an_init_that_changes_an_immutable_setting_is_refused(scale: int) -> Non
     check()
 
 
-@SCALES
-def test_after_a_killed_init_its_settings_are_kept_or_none_of_them_was_used(scale: int) -> None:
+@pytest.mark.parametrize("examples", [1, long(3), pytest.param(90, marks=pytest.mark.chaos)])
+def test_after_a_killed_init_its_settings_are_kept_or_none_of_them_was_used(examples: int) -> None:
     first = {name: value for name, value in OWN.items() if name != "node"}
 
-    @drawn(3, scale)
+    @drawn(examples, 1)
     @given(st.sampled_from(places(first)))
     @example(("etcd/data-dir", "after-1"))
     def check(place: Place) -> None:

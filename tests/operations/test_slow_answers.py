@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import errno
 import functools
+import itertools
 import re
 import threading
 from collections.abc import Callable, Iterator
@@ -18,6 +19,8 @@ from kubeboot.kube.clients import http, pod_exec
 from kubeboot.kube.clients.api import ApiTimeout
 from tests.fakes.datacentre import boundary, distance, threads
 from tests.fakes.datacentre.centre import DataCentre, Result
+from tests.fakes.datacentre.clusters import created
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -33,11 +36,9 @@ Fault = Callable[[Any, str, float, float], None]
 
 @functools.cache
 def _created(machines: str) -> DataCentre:
-    centre = DataCentre()
+    centre = created(machines).centre
     centre.write("cluster.yaml", Path(centre.directory, centre.config(machines)).read_text())
-    centre.run("up --config cluster.yaml").require_success()
     centre.write("admin.conf", centre.run("kubeconfig --config cluster.yaml").require_success().out)
-    centre.run_timers()
     return centre
 
 
@@ -134,9 +135,15 @@ def timeout_at(trigger: str, times: int = 1) -> Fault:
 
 
 @pytest.mark.parametrize("command", ["status", "doctor"])
-@pytest.mark.parametrize("fault", [refused, dropped])
-@pytest.mark.parametrize("machines", [SMALL, LARGE, DEDICATED])
-@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize(
+    ("place", "machines", "fault"),
+    [
+        (place, machines, fault)
+        if machines == SMALL or (place, fault) == ("machine", dropped)
+        else long(place, machines, fault)
+        for place, machines, fault in itertools.product(PLACES, (SMALL, LARGE, DEDICATED), (refused, dropped))
+    ],
+)
 def test_a_report_ends_soon_if_nothing_answers(place: str, machines: str, fault: Fault, command: str) -> None:
     done = run(_created(machines).fork(), command, place, fault)
     assert done.result.code != 0 and 12 < done.seconds <= 21, (done.seconds, done.result.text)

@@ -35,6 +35,7 @@ from tests.every import every
 from tests.fakes import products, typed
 from tests.fakes.commands import FURTHER, INIT, JOIN, SPEC, Command, after
 from tests.fakes.world import World
+from tests.variants import long
 
 pytestmark = pytest.mark.sim
 
@@ -80,8 +81,12 @@ def damages(command: Command, world: World, *, empties: bool) -> dict[tuple[str,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", [INIT, FURTHER], ids=["first", "joined"])
-@every(("empties", "number"), [(empties, number) for empties in (False, True) for number in range(ROUNDS)])
+@pytest.mark.parametrize(
+    ("command", "empties"),
+    [(INIT, False), long(INIT, True), long(FURTHER, False), (FURTHER, True)],
+    ids=["first-removed", "first-emptied", "joined-removed", "joined-emptied"],
+)
+@every("number", range(ROUNDS))
 def test_doctor_names_each_damage_and_its_fix_repairs_it(
     command: Command, empties: bool, number: int
 ) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import itertools
 import math
 import socket
 from collections.abc import Callable
@@ -18,7 +17,9 @@ from kubeboot.components.optional_addons.apply import EnsureStorageClass
 from kubeboot.engine import journal
 from kubeboot.operations.doctor import drift, examination
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Disruptions
+from tests.fakes.datacentre.clusters import created
 from tests.fakes.datacentre.machine import Machine
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -43,12 +44,13 @@ FAULTS: dict[str, Callable[[Machine], object]] = {
 }
 """Each fault, by the name of the finding that must report it."""
 ON_WORKER = ("Unit-kubelet", "LoadBalancer", "NotExamined")
-ON_CONTROL_PLANE = ("Etcd", "APIServer", "LoadBalancer", "NotExamined")
 CASES = (
     *((SMALL, f"cp-1:{fault}") for fault in FAULTS),
     *((SMALL, f"w-1:{fault}") for fault in ON_WORKER),
-    *((SMALL, f"cp-1:{a} w-1:{b}") for a, b in itertools.product(("Etcd", "LoadBalancer"), ON_WORKER)),
-    *((LARGE, f"cp-2:{fault}") for fault in ON_CONTROL_PLANE),
+    *((SMALL, f"cp-1:Etcd w-1:{fault}") for fault in ON_WORKER),
+    *(long(SMALL, f"cp-1:LoadBalancer w-1:{fault}") for fault in ON_WORKER),
+    *((LARGE, f"cp-2:{fault}") for fault in ("Etcd", "NotExamined")),
+    *(long(LARGE, f"cp-2:{fault}") for fault in ("APIServer", "LoadBalancer")),
     *((DEDICATED, f"{name}:NotExamined") for name in ("e-1", "lb-1", "cp-1")),
     *((DEDICATED, fault) for fault in ("e-1:Etcd", "cp-1:APIServer", "lb-1:LoadBalancer")),
     (SMALL, "cp-1:Unit-containerd cp-1:Unit-kubelet"),
@@ -60,10 +62,8 @@ CASES = (
 
 @functools.cache
 def _created(machines: str) -> DataCentre:
-    centre = DataCentre()
+    centre = created(machines).centre
     centre.write("cluster.yaml", Path(centre.directory, centre.config(machines)).read_text())
-    centre.run("up --config cluster.yaml").require_success()
-    centre.run_timers()
     return centre
 
 
@@ -119,7 +119,7 @@ def test_text_and_json_list_the_consequences_below_their_cause() -> None:
     assert all(listed[name]["cause"] == {"name": "Etcd", "host": "cp-1"} for name in names)
 
 
-@pytest.mark.parametrize("endpoint", ["192.0.2.99:6443", "192.0.2.11:9443"])
+@pytest.mark.parametrize("endpoint", ["192.0.2.99:6443", long("192.0.2.11:9443")])
 def test_a_dead_endpoint_is_not_blamed_on_the_api_server(endpoint: str) -> None:
     centre = DataCentre()
     centre.run(f"init --control-plane-endpoint {endpoint}", on="cp-1")
@@ -178,7 +178,7 @@ def _with_edited_addon() -> DataCentre:
     return centre
 
 
-@pytest.mark.parametrize("machines", [LARGE, DEDICATED])
+@pytest.mark.parametrize("machines", [long(LARGE), DEDICATED])
 def test_longer_timeouts_are_not_expected_in_the_files_of_any_machine(machines: str) -> None:
     centre = broken(machines)
     with timeouts.scaled_by(3):

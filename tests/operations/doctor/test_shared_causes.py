@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 import json
 from collections.abc import Callable
 from typing import Any
@@ -15,6 +14,7 @@ from kubeboot.host.model import Chain
 from kubeboot.operations.doctor import symptoms
 from kubeboot.operations.verify.model import Check
 from tests.fakes.datacentre.centre import DataCentre, Result
+from tests.fakes.datacentre.clusters import created
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -22,16 +22,9 @@ NODES = "cp-1 w-1"
 GUESS = "the cause is unknown"
 
 
-@functools.cache
-def _created() -> DataCentre:
-    centre = DataCentre()
-    centre.run(f"up --config {centre.config(NODES)}").require_success()
-    return centre
-
-
 @pytest.fixture
 def centre() -> DataCentre:
-    return _created().fork()
+    return created(NODES).centre
 
 
 def run(centre: DataCentre, command: str) -> Result:

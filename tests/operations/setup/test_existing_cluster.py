@@ -28,6 +28,7 @@ from tests.fakes.pictures import differing, essence
 from tests.fakes.source import FakeSource
 from tests.fakes.typed import read, type_init, type_join
 from tests.fakes.world import State, World
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -182,15 +183,15 @@ def test_a_cluster_moves_to_another_profile_and_its_secrets_stay_readable() -> N
     assert "--profiling=false" not in flags(world, "kube-apiserver")
 
 
-def test_without_records_the_profile_is_inferred_from_the_manifests() -> None:
-    for profile in ("kubeadm", "default", "hardened"):
-        world = a_cluster(f"profile: {profile}")
-        before = flags(world, "kube-apiserver")
-        del world.host.files["/etc/kubernetes/kubeboot-config.yaml"]
-        world.host.stop("kubelet.service")
-        world.api.unavailable = "connection refused"
-        type_init(world)
-        assert flags(world, "kube-apiserver") == before
+@pytest.mark.parametrize("profile", [long("kubeadm"), "default", "hardened"])
+def test_without_records_the_profile_is_inferred_from_the_manifests(profile: str) -> None:
+    world = a_cluster(f"profile: {profile}")
+    before = flags(world, "kube-apiserver")
+    del world.host.files["/etc/kubernetes/kubeboot-config.yaml"]
+    world.host.stop("kubelet.service")
+    world.api.unavailable = "connection refused"
+    type_init(world)
+    assert flags(world, "kube-apiserver") == before
 
 
 def test_an_equivalent_spelling_of_a_value_is_not_a_change() -> None:
@@ -234,11 +235,18 @@ def test_a_manually_removed_taint_is_not_added_again() -> None:
     assert taints == [{"key": "a", "effect": "NoSchedule"}]
 
 
-def a_member() -> World:
-    """Return a worker that has joined another machine's cluster."""
+@functools.cache
+def _joined() -> State:
     world = a_worker()
     world.api.objects |= a_cluster().api.objects
     type_join(world)
+    return world.save()
+
+
+def a_member() -> World:
+    """Return a worker that has joined another machine's cluster."""
+    world = a_worker()
+    world.restore(_joined())
     return world
 
 
@@ -330,6 +338,9 @@ def test_an_explicit_endpoint_is_kept_when_the_machine_moves() -> None:
     assert type_init(world).endpoint == "k8s.example.org:8443"
 
 
+TAINTED = "node: {taints: [{key: a, effect: NoSchedule}, {key: b, effect: NoSchedule}]}"
+
+
 def marks(world: World) -> tuple[list[str], set[str]]:
     """Return the keys of the Node's taints and of its labels."""
     node = world.api.get("v1", "Node", "cp-1")
@@ -338,7 +349,7 @@ def marks(world: World) -> tuple[list[str], set[str]]:
 
 
 def test_new_taints_replace_the_previously_configured_ones() -> None:
-    world = a_cluster("node: {taints: [{key: a, effect: NoSchedule}, {key: b, effect: NoSchedule}]}")
+    world = a_cluster(TAINTED)
     type_init(world, "node: {taints: [{key: b, effect: NoSchedule}]}")
     assert marks(world)[0] == ["b"]
     type_init(world, "node: {taints: []}")
@@ -354,7 +365,7 @@ def test_switching_to_single_removes_the_taint_and_the_load_balancer_exclusion()
 
 
 def test_single_removes_only_the_control_plane_taint() -> None:
-    world = a_cluster("node: {taints: [{key: a, effect: NoSchedule}]}")
+    world = a_cluster(TAINTED)
     type_init(world, "single: true")
-    assert marks(world)[0] == ["a"]
+    assert marks(world)[0] == ["a", "b"]
     assert b"key: a" in world.host.files["/var/lib/kubelet/config.yaml.d/10-kubeboot.conf"].data

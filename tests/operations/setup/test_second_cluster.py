@@ -144,6 +144,7 @@ def test_doctor_reports_a_haproxy_with_servers_of_two_clusters() -> None:
         assert "print-join-command" not in result.text
 
 
+@pytest.mark.long
 def test_doctor_reports_two_clusters_behind_a_dedicated_load_balancer() -> None:
     centre = DataCentre()
     config = centre.config(
