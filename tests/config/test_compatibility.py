@@ -18,7 +18,7 @@ from kubeboot.config import new_cluster, security
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
-from tests.fakes.datacentre.clusters import DEDICATED, NEW, OLD, SMALL, Cluster, by_kubeadm, created
+from tests.fakes.datacentre.clusters import DEDICATED, NEW, OLD, SINGLE, SMALL, Cluster, by_kubeadm, created
 from tests.fakes.typed import read
 from tests.variants import long
 
@@ -122,7 +122,7 @@ def test_a_restored_cluster_is_as_it_was(is_new: bool) -> None:
 
 @simulated
 def test_an_adopted_cluster_gets_none_of_the_settings() -> None:
-    cluster = by_kubeadm(SMALL)
+    cluster = by_kubeadm(SINGLE)
     cluster.run("adopt").require_success()
     assert not re.search("(compatibility|restrictMetrics): true|serviceAccountAlgorithm", stored(cluster))
 

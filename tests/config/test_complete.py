@@ -14,6 +14,7 @@ from kubeboot.config.problems import ConfigProblems, Origin
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.plans import settings
 from tests.fakes.settings import DESTINATIONS, RECIPIENTS, VALUES, document
+from tests.variants import long
 
 Fields = dict[str, Any]
 SECRET = "s3cr3t-value"
@@ -57,8 +58,11 @@ def whole(fields: Fields) -> ClusterSpec:
 
 def changed(first: Fields, last: Fields, between: Fields | None = None) -> ClusterSpec:
     """Return the settings after two complete files, with one that is not complete between them."""
-    created, requested = whole(first), whole(last)
-    stored = existing_cluster.apply_changes(new_cluster.with_defaults(created), load(between or {}))
+    return resolved(whole(first), load(between or {}), whole(last))
+
+
+def resolved(created: ClusterSpec, between: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
+    stored = existing_cluster.apply_changes(new_cluster.with_defaults(created), between)
     nulls = Comparison(requested, {}, stored).nulls(Comparison(created, {}, created).declared)
     existing = settings.ExistingCluster(stored, node_options=stored.node)
     return settings.resolve_cluster(settings.Request(requested.removing(nulls)), existing)
@@ -69,19 +73,20 @@ def alone(name: str) -> Fields:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("profile", ["default", "kubeadm"])
+@pytest.mark.parametrize("profile", ["default", long("kubeadm")])
 def test_every_omitted_setting_gets_the_value_of_a_new_cluster(profile: str) -> None:
     rest = {"profile": profile}
+    empty, last = load({}), whole(rest)
+    new = complete.document(new_cluster.with_defaults(last))
     for name in VALUES.keys() - {"artifacts.versions", "certificates.algorithm"}:
-        new = new_cluster.with_defaults(whole(rest))
         policy = {"audit": {**alone("audit.policy")["audit"], **alone(name).get("audit", {})}}
-        result = changed(rest | alone(name) | policy, rest)
+        result = resolved(whole(rest | alone(name) | policy), empty, last)
         if (
             name == "apiServer.verifyKubelets"
         ):  # `up` turns it on once it has seen the kubelets' certificates.
             assert result.api_server.verify_kubelets is None
         else:
-            assert complete.document(result) == complete.document(new), name
+            assert complete.document(result) == new, name
 
 
 @pytest.mark.parametrize(("first", "last"), [({"profile": "kubeadm"}, {}), ({}, {"profile": "kubeadm"})])
@@ -138,24 +143,29 @@ def test_flags_and_other_files_are_not_recorded_and_keep_a_setting() -> None:
 
 @pytest.mark.slow
 def test_each_stored_setting_is_lacking_unless_it_is_a_default() -> None:
+    empty = load({})
     for name in VALUES.keys() - {"addonTemplates.inline", "networking.restrictVxlan"}:
-        stored = new_cluster.with_defaults(load(alone(name)))
-        assert Comparison(load(alone(name)), {}, stored).lacking({}) == (), name
-        assert any(each.startswith(name) for each in Comparison(load({}), {}, stored).lacking({})), name
+        given = load(alone(name))
+        stored = new_cluster.with_defaults(given)
+        assert Comparison(given, {}, stored).lacking({}) == (), name
+        assert any(each.startswith(name) for each in Comparison(empty, {}, stored).lacking({})), name
 
 
 @pytest.mark.slow
 def test_a_printed_file_has_no_secret_and_changes_nothing() -> None:
+    empty = load({})
     for fields in (
         WITH_SECRETS,
         {"profile": "kubeadm"},
         *map(alone, VALUES.keys() - {"addonTemplates.inline"}),
     ):
-        stored = new_cluster.with_defaults(whole(fields))
+        created = whole(fields)
+        stored = new_cluster.with_defaults(created)
         printed = complete.printed(stored)
         assert SECRET not in json.dumps(printed)
-        assert complete.document(changed(fields, printed)) == complete.document(stored)
-        assert Comparison(whole(printed), {}, stored).lacking({}) == ()
+        requested = whole(printed)
+        assert complete.document(resolved(created, empty, requested)) == complete.document(stored)
+        assert Comparison(requested, {}, stored).lacking({}) == ()
 
 
 def test_a_placeholder_is_never_a_value() -> None:

@@ -28,8 +28,8 @@ def values(given: dict[str, Any], **others: object) -> dict[str, Any]:
     return {**cilium.SETTINGS, "addons": {"cilium": {"values": given}, **others}}
 
 
-def created(given: dict[str, Any]) -> Cluster:
-    cluster = clusters.created(SMALL, **(values(given) if given else cilium.SETTINGS))
+def created(given: dict[str, Any], machines: str = SINGLE) -> Cluster:
+    cluster = clusters.created(machines, **(values(given) if given else cilium.SETTINGS))
     cluster.centre.renderings.clear()
     return cluster
 
@@ -111,7 +111,7 @@ def test_a_restore_needs_no_chart() -> None:
     cluster.run(f"backup create ./saved.backup {PASSPHRASE}").require_success()
     cluster.centre.renderings.clear()
     cluster["cp-1"].power_off()
-    restored = cluster.only("cp-2 w-1")
+    restored = cluster.only("cp-2")
     restored.run(f"restore ./saved.backup {PASSPHRASE} --yes").require_success()
     assert restored.centre.cluster_of("cp-2").get("gatewayclasses", "cilium")
     assert cluster.centre.renderings == []
@@ -140,7 +140,7 @@ def test_a_rendering_without_stored_apis_stays_until_it_lacks_the_gateway_class(
 @pytest.mark.long
 def test_the_apis_cost_a_plan_no_round_trip() -> None:
     def measure(given: dict[str, Any]) -> distance.Trips:
-        centre = created(given).centre
+        centre = created(given, SMALL).centre
         return distance.measure(centre, f"plan --config {centre.config(SMALL)}")
 
     with_apis = measure(GATEWAY | MONITOR)

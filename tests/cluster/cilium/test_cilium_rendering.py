@@ -21,7 +21,7 @@ DEBUG = {"values": {"debug": {"enabled": True}}}
 
 @pytest.fixture
 def cluster() -> Cluster:
-    created = clusters.created(SMALL, **cilium.SETTINGS)
+    created = clusters.created(SINGLE, **cilium.SETTINGS)
     created.centre.renderings.clear()
     return created
 
@@ -40,7 +40,7 @@ def setting(cluster: Cluster, name: str) -> str:
 
 
 def test_the_plan_shows_the_effect_of_a_value_and_changes_nothing(cluster: Cluster) -> None:
-    config = cluster.centre.config(SMALL, **addon(**DEBUG))
+    config = cluster.centre.config(SINGLE, **addon(**DEBUG))
     plan = cluster.centre.run(f"plan --config {config}", on="workstation")
     assert (
         "cilium-config" in plan.text and "debug" in plan.text and "DaemonSet kube-system/cilium" in plan.text
@@ -171,7 +171,8 @@ def test_a_value_that_reaches_a_secret_is_shown_only_on_request(
     assert password in cluster.run("addon show cilium --print-values").text
 
 
-def test_the_printed_values_render_the_objects_that_run(cluster: Cluster) -> None:
+def test_the_printed_values_render_the_objects_that_run() -> None:
+    cluster = clusters.created(SMALL, **cilium.SETTINGS)
     cluster.run("up", addon(**DEBUG)).require_success()
     cluster.run("up", addon(managed=False, values={"debug": {"enabled": False}})).require_success()
     printed = cluster.centre.run("addon show cilium --print-values", on="cp-1").require_success().out
@@ -191,8 +192,7 @@ def test_helm_manages_the_fields_only_while_it_is_handed_over(cluster: Cluster) 
         assert not cluster.run("up").require_success().changed
 
 
-def test_the_operator_runs_on_a_control_plane_with_the_users_taint() -> None:
-    cluster = clusters.created(SINGLE, **cilium.SETTINGS)
+def test_the_operator_runs_on_a_control_plane_with_the_users_taint(cluster: Cluster) -> None:
     cluster.run("up", {"node": {"taints": [{"key": "dedicated", "effect": "NoSchedule"}]}}).require_success()
     assert not cluster.run("up").require_success().changed
     pod = cluster.store.get("deployments", "kube-system/cilium-operator")["spec"]["template"]["spec"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from typing import Any
 
@@ -14,7 +15,7 @@ from kubeboot.config.cilium import OPTIONS
 from tests.cluster.cilium.test_cilium_rendering import addon, setting
 from tests.fakes.datacentre import cilium, clusters
 from tests.fakes.datacentre.centre import DataCentre
-from tests.fakes.datacentre.clusters import NEW, SMALL, Cluster, Report
+from tests.fakes.datacentre.clusters import NEW, SINGLE, SMALL, Cluster, Report
 from tests.fleet.test_cilium_operations import back_up, join
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -25,12 +26,12 @@ BGP_ROLE = "cilium-bgp-control-plane-secrets"
 
 @pytest.fixture
 def cluster() -> Cluster:
-    return clusters.created(SMALL, **cilium.SETTINGS)
+    return clusters.created(SINGLE, **cilium.SETTINGS)
 
 
-@pytest.fixture
-def unchecked(cluster: Cluster) -> Cluster:
-    """A cluster that got BGP before kubeboot had safe values or the check."""
+def with_unchecked_bgp(machines: str) -> Cluster:
+    """Return a cluster that got BGP before kubeboot had safe values or the check."""
+    cluster = clusters.created(machines, **cilium.SETTINGS)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(cilium_precautions, "PRECAUTIONS", ())
         patch.delitem(OPTIONS, "acceptedRights")
@@ -38,6 +39,18 @@ def unchecked(cluster: Cluster) -> Cluster:
         cluster.run("up", addon(values=BGP))
     cluster.centre.renderings.clear()
     return cluster
+
+
+@functools.cache
+def _undecided() -> tuple[Cluster, Report]:
+    cluster = with_unchecked_bgp(SINGLE)
+    return cluster, cluster.run("up")
+
+
+def undecided() -> tuple[Cluster, Report]:
+    """Return such a cluster after the first `up` that has the check, and the report of that run."""
+    cluster, report = _undecided()
+    return cluster.fork(), report
 
 
 def bgp_namespaces(cluster: Cluster) -> set[str]:
@@ -82,8 +95,8 @@ def test_the_printed_line_accepts_it_until_it_is_withdrawn(cluster: Cluster) -> 
     assert cluster.run("up", addon(acceptedRights=None)).last["reason"] == "KB_DECISION"
 
 
-def test_a_running_cilium_keeps_its_rights_and_every_report_names_them(unchecked: Cluster) -> None:
-    report = unchecked.run("up")
+def test_a_running_cilium_keeps_its_rights_and_every_report_names_them() -> None:
+    unchecked, report = undecided()
     require_decision(report)
     assert not report.changed and not unchecked.centre.renderings
     assert unchecked.run("plan").code == 10
@@ -97,8 +110,8 @@ def test_a_running_cilium_keeps_its_rights_and_every_report_names_them(unchecked
 
 
 @pytest.mark.parametrize("choice", ["accept", "move", "hand over"])
-def test_each_choice_ends_the_failure(unchecked: Cluster, choice: str) -> None:
-    report = unchecked.run("up")
+def test_each_choice_ends_the_failure(choice: str) -> None:
+    unchecked, report = undecided()
     options = {
         "accept": line(report, "acceptedRights"),
         "move": {"values": line(report, "bgpControlPlane")},
@@ -118,7 +131,8 @@ def test_taking_it_back_moves_no_secrets_that_the_other_tool_may_use(cluster: Cl
 
 
 @pytest.mark.long
-def test_other_operations_do_not_wait_for_the_decision(unchecked: Cluster) -> None:
+def test_other_operations_do_not_wait_for_the_decision() -> None:
+    unchecked = with_unchecked_bgp(SMALL)
     for name in ("w-2", "cp-2"):
         join(unchecked.fork(), name).require_success()
     restore = back_up(unchecked)

@@ -16,9 +16,10 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.objects.cluster import IDENTITY_ANNOTATION
 from kubeboot.pki.kubeconfig import Kubeconfig, encode
 from tests.fakes import tls
-from tests.fakes.datacentre import kubeadm
-from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
+from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
+from tests.fakes.datacentre.clusters import by_kubeadm
 from tests.fakes.host import FakeHost
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -56,7 +57,7 @@ def test_a_working_endpoint_costs_one_request_and_a_copy_with_the_same_ca_is_not
         assert "another cluster" in endpoint_check.check(api, host, ClusterSpec(), mock.Mock(), waits=False)
 
 
-@pytest.mark.parametrize("address", ["192.0.2.99:6443", "192.0.2.11:9443"])
+@pytest.mark.parametrize("address", ["192.0.2.99:6443", long("192.0.2.11:9443")])
 def test_init_reports_a_dead_endpoint_and_its_advice_repairs_it(address: str) -> None:
     centre = DataCentre()
     result = centre.run(f"init --control-plane-endpoint {address}", on="cp-1").require_success()
@@ -103,8 +104,7 @@ def test_a_restore_reports_a_name_that_still_leads_to_the_lost_machine(centre: D
 
 
 def test_an_adoption_reports_a_new_endpoint_that_is_dead() -> None:
-    centre = DataCentre()
-    kubeadm.create(centre, roles("cp-1"), "v1.36.8", "")
+    centre = by_kubeadm("cp-1").centre
     file = centre.config("cp-1", controlPlaneEndpoint=f"{NAME}:6443")
     assert DEAD in centre.run(f"adopt --yes --config {file}").require_success().err.splitlines()[-1]
 

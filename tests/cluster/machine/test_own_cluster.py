@@ -18,7 +18,9 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 KEYS = ("ca.key", "etcd/ca.key", "front-proxy-ca.key")
 REMOVALS = [("reset --yes", "cp-1"), ("node remove cp-1", "cp-2")]
+ENDPOINT = "api.example.org"
 shared = functools.cache(created)
+uninformed = functools.cache(with_uninformed_worker)
 
 
 def without(machines: str, on: str, *files: str) -> DataCentre:
@@ -28,7 +30,7 @@ def without(machines: str, on: str, *files: str) -> DataCentre:
     return centre
 
 
-@pytest.mark.parametrize("keys", [*zip(KEYS), KEYS])
+@pytest.mark.parametrize("keys", [KEYS, *map(long, zip(KEYS))])
 @pytest.mark.parametrize(("line", "on"), REMOVALS)
 def test_a_control_plane_leaves_etcd_with_offline_keys(line: str, on: str, keys: tuple[str, ...]) -> None:
     centre = without("cp-1 cp-2 cp-3", on, *keys)
@@ -65,7 +67,7 @@ def test_the_cluster_and_its_endpoint_are_named(line: str, on: str) -> None:
 def test_workers_get_the_time_to_find_a_new_control_plane(
     line: str, on: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    centre = with_uninformed_worker()
+    centre = uninformed().fork()
     start = centre.now
 
     def joined_at_start(*_: object) -> float:
@@ -81,15 +83,29 @@ def test_workers_get_the_time_to_find_a_new_control_plane(
     assert centre.now > start + 60
 
 
-@pytest.mark.parametrize(("line", "on"), REMOVALS)
-def test_the_endpoint_of_workers_without_haproxy_stays(line: str, on: str) -> None:
+def test_the_endpoint_of_workers_without_haproxy_stays() -> None:
     centre = DataCentre()
     settings = {"loadBalancer": {"mode": "external"}, "controlPlaneEndpoint": centre["cp-1"].address}
     up(centre, "cp-1 cp-2 w-1", "", **settings).require_success()
-    refused = centre.run(line, on=on)
-    assert "KB_ENDPOINT_IN_USE" in refused.text and refused.disruptions == []
+    for line, on in REMOVALS:
+        refused = centre.run(line, on=on)
+        assert "KB_ENDPOINT_IN_USE" in refused.text and refused.disruptions == [], line
     up(centre, "cp-2 w-1").require_success()
     assert centre.cluster_of("w-1")
+
+
+@functools.cache
+def with_copy(mode: str) -> DataCentre:
+    """Return a cluster whose backup also runs on the machine `copy`."""
+    centre = DataCentre()
+    centre.names[ENDPOINT] = centre["cp-1"].address
+    up(centre, "cp-1 w-1", controlPlaneEndpoint=ENDPOINT, loadBalancer={"mode": mode}).require_success()
+    centre.run(f"backup create shop.backup {PASSPHRASE}", on="cp-1").require_success()
+    centre["cp-1"].power_off()
+    centre.names[ENDPOINT] = centre["copy"].address
+    centre.run(f"restore shop.backup {PASSPHRASE} --yes", on="copy").require_success()
+    centre["cp-1"].power_on()
+    return centre
 
 
 @pytest.mark.parametrize("has_id", [True, False])
@@ -99,16 +115,9 @@ def test_a_cluster_with_the_same_ca_and_endpoint_is_not_changed(
     mode: str, has_id: bool, is_copy_stale: bool
 ) -> None:
     """The machine's own API server is down, and the endpoint leads to the other cluster."""
-    centre, name = DataCentre(), "api.example.org"
-    centre.names[name] = centre["cp-1"].address
-    up(centre, "cp-1 w-1", controlPlaneEndpoint=name, loadBalancer={"mode": mode}).require_success()
-    centre.run(f"backup create shop.backup {PASSPHRASE}", on="cp-1").require_success()
-    centre["cp-1"].power_off()
-    centre.names[name] = centre["copy"].address
-    centre.run(f"restore shop.backup {PASSPHRASE} --yes", on="copy").require_success()
-    centre["cp-1"].power_on()
+    centre = with_copy(mode).fork()
     stale, other = ("copy", "cp-1") if is_copy_stale else ("cp-1", "copy")
-    centre.names[name] = centre[other].address
+    centre.names[ENDPOINT] = centre[other].address
     for path in (f"{MANIFEST_DIR}/etcd.yaml", *(() if has_id else (identity.PATH,))):
         centre[stale].remove(path)
     centre.wait()

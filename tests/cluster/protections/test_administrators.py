@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 from pathlib import Path
 
@@ -46,9 +47,12 @@ def run(cluster: Cluster, line: str) -> Report:
 
 def with_files(origin: str) -> Cluster:
     """Return a cluster with a saved Cluster file and kubeconfig."""
-    if origin == "1.4":
-        return earlier.revived(earlier.V1_4)
-    cluster = created("cp-1").only("cp-1")
+    return earlier.revived(earlier.V1_4) if origin == "1.4" else _new_with_files().fork()
+
+
+@functools.cache
+def _new_with_files() -> Cluster:
+    cluster = created("cp-1")
     cluster.run_on("workstation", f"up --control-plane {cluster['cp-1'].address}").require_success()
     return cluster
 

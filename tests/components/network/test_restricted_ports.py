@@ -23,6 +23,7 @@ from tests.fakes.datacentre.clusters import Cluster, by_kubeadm
 from tests.fakes.kubeadm_site import KubeadmSite
 from tests.fakes.typed import read, type_init
 from tests.fakes.world import World
+from tests.variants import long
 
 NODE = NodeSettings("worker-1", "192.0.2.1", "worker")
 PORTS = {
@@ -103,7 +104,7 @@ def test_up_closes_only_flannels_vxlan_in_a_cluster_without_the_setting() -> Non
 @pytest.mark.sim
 @pytest.mark.slow
 def test_up_fails_last_until_the_vxlan_port_of_an_adopted_network_is_decided() -> None:
-    cluster = by_kubeadm("cp-1 w-1")
+    cluster = by_kubeadm("cp-1")
     cluster.run("adopt --yes", {"networking": {"podNetwork": "none"}}).require_success()
     undecided = cluster.run("up")
     assert (undecided.code, undecided.last["reason"]) == (1, "KB_DECISION")
@@ -141,7 +142,7 @@ def test_the_default_is_repaired_and_can_be_turned_off_and_on(pod_network: str) 
 
 @pytest.mark.sim
 @pytest.mark.slow
-@pytest.mark.parametrize("is_requested", [False, True])
+@pytest.mark.parametrize("is_requested", [False, long(True)])
 def test_an_adoption_restricts_tcp_ports_only_on_request_and_its_rollback_opens_all(
     is_requested: bool,
 ) -> None:

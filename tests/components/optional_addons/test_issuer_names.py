@@ -51,7 +51,7 @@ def listed(cluster: Cluster) -> Any:
 @pytest.mark.sim
 @pytest.mark.slow
 def test_a_new_issuer_signs_nothing_until_names_are_listed() -> None:
-    cluster = clusters.created("cp-1 w-1")
+    cluster = clusters.created("cp-1")
     cluster.run("addon enable cert-manager").require_success()
     assert listed(cluster) == []
     cluster.put(certificate(dnsNames=["old.example.org"]))
