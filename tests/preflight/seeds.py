@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, Literal
@@ -103,6 +104,15 @@ class Fault:
     level: Literal["error", "warning"]
     seen: str
     seed: Seed
+
+
+@functools.cache
+def seeded(fault: Fault) -> tuple[Stage, tuple[Finding, ...]]:
+    """Return a machine with this fault, and its findings. All tests share it, so none may change it."""
+    stage = Stage(fit())
+    fault.seed(stage)
+    stage.host.changes.clear()
+    return stage, stage.findings()
 
 
 def facts(**changes: object) -> Seed:

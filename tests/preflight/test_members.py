@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import re
 
 import pytest
@@ -63,8 +64,13 @@ def names(stage: Stage) -> list[str]:
     return [f"{each.level}:{each.name}" for each in stage.findings()]
 
 
-def advice_for_new_machines(stage: Stage) -> dict[str, str]:
-    hints = [finding.hint for finding in stage.findings()]
+@functools.cache
+def findings_of_member(seed: Seed) -> tuple[Finding, ...]:
+    return member(seed).findings()
+
+
+def advice_for_new_machines(findings: tuple[Finding, ...]) -> dict[str, str]:
+    hints = [finding.hint for finding in findings]
     return {
         kind: hint for hint in hints for kind, words in FOR_NEW_MACHINES.items() if re.search(words, hint)
     }
@@ -73,25 +79,21 @@ def advice_for_new_machines(stage: Stage) -> dict[str, str]:
 @pytest.mark.slow
 @every("seed", [seed for _, seed in CASES], ids=[name for name, _ in CASES])
 def test_a_member_gets_no_advice_for_new_machines(seed: Seed) -> None:
-    assert advice_for_new_machines(member(seed)) == {}
+    assert advice_for_new_machines(findings_of_member(seed)) == {}
 
 
 @pytest.mark.slow
 def test_new_machines_do_get_each_kind_of_that_advice() -> None:
-    given: set[str] = set()
-    for fault in FAULTS:
-        fault.seed(stage := Stage(seeds.fit()))
-        given.update(advice_for_new_machines(stage))
+    given = {kind for fault in FAULTS for kind in advice_for_new_machines(seeds.seeded(fault)[1])}
     assert given == set(FOR_NEW_MACHINES)
 
 
 @pytest.mark.slow
 @every("fault", FAULTS, ids=lambda fault: fault.finding)
 def test_a_member_reports_the_fault_as_its_check_declares(fault: Fault) -> None:
-    stage = member(fault.seed)
     if not SILENT & {fault.finding, fault.finding.partition("-")[0]}:
-        assert fault.finding in {each.name for each in stage.findings()}
-    context = stage.context()
+        assert fault.finding in {each.name for each in findings_of_member(fault.seed)}
+    context = member(fault.seed).context()
     for check in (check for check in checks.CHECKS if check.on_member == "same"):
         found = list(check(context))
         assert found == list(check(dataclasses.replace(context, is_managed=False))), check.name
@@ -166,7 +168,7 @@ def test_a_small_pod_subnet_is_reported_once_it_is_full() -> None:
     two_nodes = seeds.spec(networking={"pod_subnet": "10.244.0.0/23"})
     assert names(member(two_nodes)) == []
     full = member(two_nodes, seeds.peer())
-    assert (names(full), advice_for_new_machines(full)) == (["warning:CIDRCapacity"], {})
+    assert (names(full), advice_for_new_machines(full.findings())) == (["warning:CIDRCapacity"], {})
 
 
 def test_a_member_without_the_clusters_settings_does_not_report_its_own_pod_network() -> None:

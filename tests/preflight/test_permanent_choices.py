@@ -13,9 +13,8 @@ from kubeboot.config.spec import ClusterSpec
 from tests.every import every
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.clusters import by_kubeadm, created
-from tests.preflight import seeds
 from tests.preflight.faults import FAULTS
-from tests.preflight.seeds import Fault, Stage
+from tests.preflight.seeds import Fault, seeded
 from tests.variants import long
 
 pytestmark = pytest.mark.sim
@@ -49,10 +48,9 @@ def nodes(centre: DataCentre) -> dict[str, str]:
 @pytest.mark.slow
 @every("fault", [fault for fault in FAULTS if fault.level == "warning"], ids=lambda fault: fault.finding)
 def test_a_warning_that_names_an_immutable_setting_says_how_to_change_it_afterwards(fault: Fault) -> None:
-    stage = Stage(seeds.fit())
-    fault.seed(stage)
+    _, findings = seeded(fault)
     names = "|".join(re.escape(name) for each in FIXED for name in (each.field, each.flag) if name)
-    for finding in stage.findings():
+    for finding in findings:
         if finding.level == "warning" and re.search(rf"({names})(?![\w.-])", finding.hint):
             assert tells_how_to_recreate(finding.hint), finding
 
@@ -94,7 +92,7 @@ def test_down_and_up_apply_an_immutable_setting(change: dict[str, object]) -> No
     "flags",
     [
         "--pod-network-cidr 10.244.0.0/24",
-        "--pod-network-cidr 10.50.0.0/16,fd00:50::/64 --service-cidr 10.96.0.0/12,fd00:96::/112",
+        long("--pod-network-cidr 10.50.0.0/16,fd00:50::/64 --service-cidr 10.96.0.0/12,fd00:96::/112"),
     ],
     ids=["IPv4", "IPv6"],
 )
@@ -132,8 +130,8 @@ def test_up_is_refused_if_the_planned_nodes_do_not_fit(flag: str) -> None:
     assert refused.code and "CIDRCapacity" in refused.text and not refused.changes
 
 
-@pytest.mark.slow
-def test_every_fix_for_a_range_that_fills_up_can_be_followed() -> None:
+def filled_range() -> DataCentre:
+    """Return a cluster that has refused w-2, and require the advice of each command on the way there."""
     centre = DataCentre()
     assert tells_how_to_recreate(
         centre.run("init --pod-network-cidr 10.244.0.0/23", on="cp-1").require_success().text
@@ -143,7 +141,17 @@ def test_every_fix_for_a_range_that_fills_up_can_be_followed() -> None:
     full = join(centre, "w-2").text
     assert "CIDRFull" in full and "cannot grow" in full and tells_how_to_recreate(full)
     assert "node remove" not in full and "delete node" not in full
+    return centre
 
+
+@pytest.mark.slow
+def test_a_range_that_fills_up_gets_no_advice_to_remove_a_running_node() -> None:
+    assert set(nodes(filled_range())) == {"cp-1", "w-1"}
+
+
+@pytest.mark.long
+def test_every_fix_for_a_range_that_fills_up_can_be_followed() -> None:
+    centre = filled_range()
     lost = centre.fork()
     lost["w-1"].power_off()
     lost.wait(120)

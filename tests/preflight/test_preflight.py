@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import collections
 import dataclasses
-import functools
 import re
 import socket
 import threading
@@ -19,12 +18,12 @@ from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Link, Listener
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.preflight import checks, other_clusters
-from kubeboot.preflight.model import CONNECT_TIMEOUT, ClusterToJoin, Finding
+from kubeboot.preflight.model import CONNECT_TIMEOUT, ClusterToJoin
 from tests.every import every
 from tests.fakes.host import FakeHost
 from tests.preflight import seeds
 from tests.preflight.faults import FAULTS
-from tests.preflight.seeds import Fault, Stage
+from tests.preflight.seeds import Fault, Stage, seeded
 
 pytestmark = pytest.mark.sim
 
@@ -37,15 +36,6 @@ def names(stage: Stage) -> list[str]:
 
 def test_a_healthy_machine_has_no_findings() -> None:
     assert names(Stage(seeds.fit())) == []
-
-
-@functools.cache
-def seeded(fault: Fault) -> tuple[Stage, tuple[Finding, ...]]:
-    """Return a machine with this fault, and its findings."""
-    stage = Stage(seeds.fit())
-    fault.seed(stage)
-    stage.host.changes.clear()
-    return stage, stage.findings()
 
 
 @every("fault", FAULTS, ids=lambda f: f"{f.finding}-{f.level}")

@@ -20,6 +20,7 @@ from tests.preflight.faults import FAULTS
 from tests.preflight.faults_leftovers import OWN, ROOT, authority
 from tests.preflight.seeds import FIT, Seed, Stage, all_of, facts, host, link, link_to, put
 from tests.preflight.variants import UNITS, refused, unit_file, wanted
+from tests.variants import long
 
 pytestmark = pytest.mark.sim
 
@@ -321,13 +322,17 @@ def test_a_remote_machine_is_examined_in_a_few_round_trips() -> None:
     assert far.trips <= 5
 
 
-@pytest.mark.slow
-@every("fault", FAULTS, ids=lambda fault: fault.finding)
-def test_one_thread_finds_each_fault_through_batched_reads(fault: seeds.Fault) -> None:
+def is_found_through_batched_reads(fault: seeds.Fault) -> bool:
     stage = Stage(seeds.fit())
     fault.seed(stage)
     stage.host = Batched(stage.host)  # type: ignore[assignment]
-    assert (fault.finding, fault.level) in {(found.name, found.level) for found in stage.findings()}
+    return (fault.finding, fault.level) in {(found.name, found.level) for found in stage.findings()}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("part", [0, *map(long, (1, 2, 3))])
+def test_one_thread_finds_each_fault_through_batched_reads(part: int) -> None:
+    assert [fault.finding for fault in FAULTS[part::4] if not is_found_through_batched_reads(fault)] == []
 
 
 def test_network_probes_do_not_delay_the_batched_reads() -> None:
