@@ -19,6 +19,7 @@ from tests.fakes import scripts
 from tests.fakes.settings import VALUES
 from tests.fakes.typed import read
 from tests.fakes.typed_worlds import text
+from tests.variants import long
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("shellcheck")]
 
@@ -72,12 +73,26 @@ def rendered() -> Iterator[str]:
         )
 
 
-@pytest.fixture(scope="module")
-def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def plain_lines(template: Path) -> set[str]:
+    return {line for line in template.read_text().splitlines() if "{{" not in line and "{%" not in line}
+
+
+def covering(variants: set[str]) -> Iterator[str]:
+    """Yield a few variants that together have every line of the templates that any variant has."""
+    missing = {line for template in TEMPLATES.rglob("*.sh*") for line in plain_lines(template)}
+    for script in sorted(variants, key=lambda script: (len(script), script), reverse=True):
+        if found := missing.intersection(script.splitlines()):
+            missing -= found
+            yield script
+
+
+@pytest.fixture(scope="module", params=["each line", long("each variant")])
+def directory(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     place = scripts.install(
         certificate_approver.steps(read("").spec, NODES[0]), tmp_path_factory.mktemp("sh")
     )
-    for number, script in enumerate(set(rendered())):
+    variants = set(rendered())
+    for number, script in enumerate(covering(variants) if request.param == "each line" else variants):
         (place / f"script-{number}").write_text(script)
     return place
 
@@ -93,6 +108,4 @@ def test_shellcheck_finds_nothing(directory: Path) -> None:
 def test_every_line_of_every_script_template_is_checked(directory: Path) -> None:
     checked = {line for path in directory.iterdir() for line in path.read_text().splitlines()}
     for template in TEMPLATES.rglob("*.sh*"):
-        lines = template.read_text().splitlines()
-        plain = {line for line in lines if not any(mark in line for mark in ("{{", "{%"))}
-        assert plain <= checked, template
+        assert plain_lines(template) <= checked, template

@@ -1,6 +1,7 @@
 # The cases of test_alerts.py. Each one changes or adds series of the healthy cluster, and lists all alerts besides
 # the heartbeat that fire after `minutes` (by default 5), with their Node. Values are in promtool's notation, with four
 # samples per minute. A series that vanishes ends with `stale`, as it does in VictoriaMetrics.
+# `interval` is the time between two evaluations of the rules, and must divide `minutes`.
 healthy:
   &kubelet up{job="control-plane",node="cp-1",etcd="stacked"}: 1x300
   &endpoint up{job="apiserver",instance="a"}: 1x300
@@ -111,6 +112,7 @@ cases:
   the snapshot timer has stopped: # The other series have ended by then.
     series: {*timer : _x8640 1x20}
     minutes: 2162
+    interval: 46m
     firing: [SnapshotOld cp-1, MetricsMissing]
   systemd cannot be read: {series: {*systemd : 0+0x60}, minutes: 11, firing: [SystemdUnreadable cp-1]}
   a pod starts to crash: {series: {*restarts : 0 1 2 2 3x4 4x20}, firing: [CrashLoop]}

@@ -46,20 +46,22 @@ def promtool_test(case: dict[str, Any]) -> dict[str, Any]:
     inputs = [{"series": name, "values": values} for name, values in series.items()]
     return {
         "rule_files": ["alerts.yml"],
-        "evaluation_interval": "15s" if minutes < 60 else "2m",
+        "evaluation_interval": case.get("interval", "15s" if minutes < 60 else "2m"),
         "tests": [{"interval": "15s", "input_series": inputs, "promql_expr_test": [query]}],
     }
 
 
 @pytest.mark.slow
 @pytest.mark.needs("linux", "apt-get")
-@pytest.mark.parametrize("name", DATA["cases"])
-def test_exactly_the_expected_alerts_fire(name: str, tmp_path: Path) -> None:
+def test_exactly_the_expected_alerts_fire(tmp_path: Path) -> None:
+    """Each case is a file of its own, so that promtool names the cases that fail."""
     (tmp_path / "alerts.yml").write_text(files()["alerts.yml"])
-    (tmp_path / "test.yml").write_text(yaml_text.dump(promtool_test(DATA["cases"][name])))
+    for name, case in DATA["cases"].items():
+        (tmp_path / name).write_text(json.dumps(promtool_test(case)))
     promtool = debian_packages.unpacked("prometheus") / "usr/bin/promtool"
-    done = subprocess.run((promtool, "test", "rules", tmp_path / "test.yml"), capture_output=True, text=True)
-    assert done.returncode == 0, done.stdout + done.stderr
+    command = (promtool, "test", "rules", *DATA["cases"])
+    done = subprocess.run(command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    assert (done.returncode, done.stdout.count("SUCCESS")) == (0, len(DATA["cases"])), done.stdout
 
 
 def test_every_alert_fires_in_a_case() -> None:
