@@ -29,6 +29,7 @@ from tests.fakes.entries import Dir, File
 from tests.fakes.host import FakeHost
 from tests.fakes.source import FakeSource
 from tests.preflight import seeds
+from tests.variants import long
 
 pytestmark = pytest.mark.sim
 
@@ -200,7 +201,7 @@ def test_modes_of_kubeboots_directories_are_corrected_and_those_of_the_users_are
     assert go(host, FakeSource()).changed == 0
 
 
-@pytest.mark.parametrize("after", [False, True], ids=["instead of", "right after"])
+@pytest.mark.parametrize("after", [long(False), True], ids=["instead of", "right after"])
 @pytest.mark.slow
 def test_the_next_run_finishes_after_a_kill_at_any_write(after: bool) -> None:
     clean, made = FakeHost(), plan(*steps(FakeSource()))

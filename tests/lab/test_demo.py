@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.variants import long
+
 pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
 DEMO = Path(__file__).parents[2] / "vagrant" / "demo"
@@ -117,35 +119,35 @@ ON_WORKER = "*'spec.nodeName=worker-1'*"
 @pytest.mark.parametrize(
     ("pattern", "answer", "says"),
     [
-        ("up*", "exit 1", "artifacts and machines: the last command failed"),
+        long("up*", "exit 1", "artifacts and machines: the last command failed"),
         ("*' kubeboot init'", "exit 3", "kubeboot init exited with status 3"),
-        ("*' kubeboot init'", "echo kubeboot join", "this is not a valid join command"),
-        ("*worker-1*' kubeboot join '*", "exit 6", "kubeboot join on worker-1 exited with status 6"),
-        ("*worker-2*' kubeboot join '*", "exit 6", "kubeboot join on worker-2 exited with status 6"),
-        ("*'wait --for=condition=Ready nodes'*", "exit 1", "not every node is Ready"),
+        long("*' kubeboot init'", "echo kubeboot join", "this is not a valid join command"),
+        long("*worker-1*' kubeboot join '*", "exit 6", "kubeboot join on worker-1 exited with status 6"),
+        long("*worker-2*' kubeboot join '*", "exit 6", "kubeboot join on worker-2 exited with status 6"),
+        long("*'wait --for=condition=Ready nodes'*", "exit 1", "not every node is Ready"),
         (NODES, "printf 'cp-1 Ready\\nworker-1 NotReady\\n'", "Ready nodes: expected `3`, found `1`"),
-        ("*'wait --for=condition=Ready pods'*", "exit 1", "a pod of kube-system is not Ready"),
+        long("*'wait --for=condition=Ready pods'*", "exit 1", "a pod of kube-system is not Ready"),
         (FLANNEL, "printf '0\\n2\\n'", "restarts in kube-flannel: expected `0`, found `2`"),
-        (FLANNEL, "printf '1 Error\\n0 \\n'", "restarts in kube-flannel: expected `0`, found `1`"),
-        (SYSTEM, "true", "restarts in kube-system: expected `0`, found `no containers`"),
-        ("*' kubectl '*", "exit 1", "and a deployment of two replicas: the last command failed"),
-        ("*' apply -f -'", "exit 1", "and a deployment of two replicas: the last command failed"),
-        ("*'wait --for=condition=Ready pod/test-web'*", "exit 1", "test-web is not Ready"),
-        ("*'rollout status'*", "exit 1", "the deployment is not available"),
-        (
+        long(FLANNEL, "printf '1 Error\\n0 \\n'", "restarts in kube-flannel: expected `0`, found `1`"),
+        long(SYSTEM, "true", "restarts in kube-system: expected `0`, found `no containers`"),
+        long("*' kubectl '*", "exit 1", "and a deployment of two replicas: the last command failed"),
+        long("*' apply -f -'", "exit 1", "and a deployment of two replicas: the last command failed"),
+        long("*'wait --for=condition=Ready pod/test-web'*", "exit 1", "test-web is not Ready"),
+        long("*'rollout status'*", "exit 1", "the deployment is not available"),
+        long(
             REPLICAS,
             "printf 'web-a worker-1\\nweb-b worker-1\\n'",
             "the two replicas run on different machines",
         ),
-        (REPLICAS, "printf 'web-a worker-1\\nweb-b worker-2\\n'", "has taken the place of web-a"),
-        ("*'exec web-'*http://test-web*", "echo '404'", "test-web answers web-b"),
-        ("*'exec web-'*http://test-web*", "exit 1", "test-web answers web-b"),
+        long(REPLICAS, "printf 'web-a worker-1\\nweb-b worker-2\\n'", "has taken the place of web-a"),
+        long("*'exec web-'*http://test-web*", "echo '404'", "test-web answers web-b"),
+        long("*'exec web-'*http://test-web*", "exit 1", "test-web answers web-b"),
         ("*'exec test-web '*http://web.*", "echo web-a", "answers from web-b: timed out; last output"),
-        (ON_WORKER, "true", "no pods are running on worker-1"),
-        (ON_WORKER, 'echo "$RANDOM$RANDOM"', "was restarted or replaced"),
-        ("*worker-1*' systemctl restart kubelet'", "exit 1", "cannot restart the kubelet"),
-        (LEASE, "echo 2025-12-31T23:59:59Z", "reports to the API: timed out"),
-        ("*'wait --for=condition=Ready node/worker-1'*", "exit 1", "worker-1 is not Ready"),
+        long(ON_WORKER, "true", "no pods are running on worker-1"),
+        long(ON_WORKER, 'echo "$RANDOM$RANDOM"', "was restarted or replaced"),
+        long("*worker-1*' systemctl restart kubelet'", "exit 1", "cannot restart the kubelet"),
+        long(LEASE, "echo 2025-12-31T23:59:59Z", "reports to the API: timed out"),
+        long("*'wait --for=condition=Ready node/worker-1'*", "exit 1", "worker-1 is not Ready"),
     ],
 )
 def test_any_failed_check_stops_the_demo(pattern: str, answer: str, says: str, tmp_path: Path) -> None:
@@ -174,14 +176,16 @@ WRITES = "*worker-1*' sh -s 15'"
 @pytest.mark.parametrize(
     ("pattern", "answer", "says"),
     [
-        ("*cp-[23]*' kubeboot join '*", "exit 6", "kubeboot join on cp-2 exited with status 6"),
-        (WRITES, "exit 7", "the writer exited with status 7"),
+        long("*cp-[23]*' kubeboot join '*", "exit 6", "kubeboot join on cp-2 exited with status 6"),
+        long(WRITES, "exit 7", "the writer exited with status 7"),
         (WRITES, 'for n in $(seq 30); do echo "$n $n"; done; echo "37 end"', "writes stalled for 7.0 s"),
-        (WRITES, 'for n in $(seq 30); do echo "$n $n"; done', "writes stalled for 99.0 s"),
-        (WRITES, "echo 1 1; echo 2 end", "writes stalled for 99.0 s"),
-        ("*'node remove cp-1 --force'", "exit 1", "cannot remove cp-1"),
+        long(WRITES, 'for n in $(seq 30); do echo "$n $n"; done', "writes stalled for 99.0 s"),
+        long(WRITES, "echo 1 1; echo 2 end", "writes stalled for 99.0 s"),
+        long("*'node remove cp-1 --force'", "exit 1", "cannot remove cp-1"),
         ("*'get configmap writes'*", "seq 28", "acknowledged writes that were lost: expected `0`, found `2`"),
-        ("*'get configmap writes'*", "true", "acknowledged writes that were lost: expected `0`, found `30`"),
+        long(
+            "*'get configmap writes'*", "true", "acknowledged writes that were lost: expected `0`, found `30`"
+        ),
     ],
 )
 def test_any_failed_ha_check_stops_the_demo(pattern: str, answer: str, says: str, tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ from tests.fakes import tls
 from tests.malformed import curated as malformed
 from tests.malformed import files as zoo
 from tests.malformed import runs as malformed_runs
+from tests.variants import long
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
@@ -150,9 +151,10 @@ def tried(kind: str, count: int) -> None:
     print(f"{count} {kind}, no traceback")
 
 
+@pytest.mark.parametrize("percent", [30, long(100)])
 @pytest.mark.parametrize("kind", KINDS)
-def test_no_mutation_causes_a_traceback(kind: str) -> None:
-    tried(kind, KINDS[kind][2])
+def test_no_mutation_causes_a_traceback(kind: str, percent: int) -> None:
+    tried(kind, KINDS[kind][2] * percent // 100)
 
 
 @pytest.mark.chaos

@@ -90,6 +90,7 @@ def test_a_pipe_with_a_writer_is_read_like_a_regular_file() -> None:
     assert done.returncode == 4 and "apiVersion" in done.stderr
 
 
+@pytest.mark.long
 def test_real_processes_leave_every_directory_unchanged(files: Mapping[str, bytes], tmp_path: Path) -> None:
     """Run a sample of both tables as processes, and compare the directories that a run would change."""
     roots = ("/etc", "/opt", "/usr/local", "/var/lib/kubeboot", "/run/systemd/system", str(tmp_path))

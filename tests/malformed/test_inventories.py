@@ -18,6 +18,7 @@ from tests.cli.support import Ran, run
 from tests.every import every
 from tests.malformed import inventories as wrong
 from tests.malformed import runs as malformed_runs
+from tests.variants import long
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
@@ -63,8 +64,9 @@ def tried(count: int, here: Path) -> None:
         assert not malformed_runs.is_traceback(ran), where
 
 
-def test_no_mutated_inventory_causes_a_traceback(here: Path) -> None:
-    tried(250, here)
+@pytest.mark.parametrize("count", [75, long(250)])
+def test_no_mutated_inventory_causes_a_traceback(count: int, here: Path) -> None:
+    tried(count, here)
 
 
 @pytest.mark.chaos

@@ -13,7 +13,8 @@ from kubeboot.base import yaml_text
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.variants import long
 
-WAYS = ("snapshot", "backup", *map(long, ("stopped etcd", "lost data", "no survivors")))
+RARE_WAYS = ("stopped etcd", "lost data", "no survivors")
+WAYS = ("snapshot", "backup", *map(long, RARE_WAYS))
 
 
 @functools.cache

@@ -14,7 +14,7 @@ from kubeboot.config import existing_cluster
 from kubeboot.config.derived import AUTHENTICATION_CONFIG
 from kubeboot.kube.etcd import stored_objects
 from kubeboot.steps.restarts import API_SERVER
-from tests.cluster.protections.scene import WAYS, Scene
+from tests.cluster.protections.scene import RARE_WAYS, WAYS, Scene
 from tests.fakes import settings
 from tests.fakes.backups import any_destination
 from tests.fakes.datacentre import pod_network
@@ -54,8 +54,16 @@ def require_backend(scene: Scene, encryption: str) -> None:
         assert not node.rule_table and backend_switch.NFT_TABLE not in node.nft
 
 
-@pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("saved", OTHER)
+@pytest.mark.parametrize(
+    ("saved", "way"),
+    [
+        ("none", "snapshot"),
+        ("none", "backup"),
+        ("wireguard", "snapshot"),
+        long("wireguard", "backup"),
+        *(long(saved, way) for saved in OTHER for way in RARE_WAYS),
+    ],
+)
 def test_pods_reach_each_other_encrypted_after_a_restore_across_a_switch(way: str, saved: str) -> None:
     scene = Scene(networking={"encryption": saved}) if saved == "wireguard" else Scene()
     scene.save(way)

@@ -19,6 +19,7 @@ from tests.fakes.typed import type_etcd, type_init, type_join
 from tests.fakes.world import World
 from tests.operations.setup.test_existing_cluster import a_cluster
 from tests.preflight.seeds import MACHINE_ID
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -158,7 +159,7 @@ def test_without_a_usable_package_manager_the_finding_stays(
     [
         ({"ignore_preflight": frozenset({"FileExisting-tar"})}, False),
         ({"ignore_preflight": frozenset({"all"})}, True),
-        ({"skip": frozenset({"preflight"})}, True),
+        long({"skip": frozenset({"preflight"})}, True),
     ],
 )
 def test_a_package_is_skipped_only_if_its_finding_is_ignored_by_name(

@@ -14,6 +14,7 @@ import pytest
 from kubeboot.base import clocks
 from kubeboot.components.credentials import certificate_timer
 from kubeboot.pki import build, inspect, kubeconfig, pem, profiles
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow, pytest.mark.needs("linux", "openssl")]
 
@@ -90,7 +91,7 @@ def machine(tmp_path: Path) -> Machine:
     return Machine(tmp_path)
 
 
-@pytest.mark.parametrize("algorithm", ["ECDSA-P256", "RSA-2048"])
+@pytest.mark.parametrize("algorithm", ["ECDSA-P256", long("RSA-2048")])
 def test_only_certificates_in_the_last_third_of_their_validity_are_renewed(
     tmp_path: Path, algorithm: str
 ) -> None:
@@ -241,7 +242,7 @@ def test_a_full_disk_leaves_the_old_certificate(machine: Machine) -> None:
     assert machine.names() - before == {"bin", "bin/cat"}
 
 
-@pytest.mark.parametrize("command", ["cat", "sync", "mv"])
+@pytest.mark.parametrize("command", ["cat", long("sync"), long("mv")])
 def test_a_kill_between_writes_leaves_a_working_certificate(machine: Machine, command: str) -> None:
     old = machine.leaf("apiserver", 300)
     _wrap(

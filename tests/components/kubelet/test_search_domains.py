@@ -78,7 +78,7 @@ def test_a_later_node_of_a_new_cluster_drops_its_own_wildcard() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("is_earlier", "choice"), [(True, "drop"), long(True, "keep"), long(False, "drop"), (False, "keep")]
+    ("is_earlier", "choice"), [long(True, "drop"), long(True, "keep"), (False, "drop"), (False, "keep")]
 )
 def test_an_existing_cluster_fails_last_until_the_user_has_chosen(is_earlier: bool, choice: str) -> None:
     cluster = earlier.revived(earlier.V1_4) if is_earlier else created("cp-1 w-1")
