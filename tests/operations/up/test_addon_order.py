@@ -9,18 +9,18 @@ from unittest import mock
 import pytest
 
 from kubeboot.kube.clients.http import Response
-from tests.fakes.datacentre import controllers
+from tests.fakes.datacentre import clusters, controllers
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.centre import DataCentre
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")
 def created() -> DataCentre:
-    centre = DataCentre()
+    centre = clusters.created("cp-1 w-1").centre
     config = centre.config("cp-1 w-1")
-    centre.run(f"up --config {config}").require_success()
     centre.run(f"addon enable cert-manager --config {config}").require_success()
     (store,) = set(centre.stores.values())
     node = store.get("nodes", "cp-1")
@@ -40,7 +40,7 @@ def up(centre: DataCentre, config: str) -> None:
     assert "cert-manager keeps its old pods" in result.err
 
 
-@pytest.mark.parametrize("lost", [None, "/usr/local/bin/kubelet", "/var/lib/kubelet/config.yaml"])
+@pytest.mark.parametrize("lost", [None, "/usr/local/bin/kubelet", long("/var/lib/kubelet/config.yaml")])
 def test_the_worker_is_repaired_and_then_the_addon_is_changed(created: DataCentre, lost: str | None) -> None:
     centre = created.fork()
     centre["w-1"].stop("kubelet.service")

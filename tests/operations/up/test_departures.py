@@ -1,14 +1,16 @@
-"""`up` finishes a removal in one run, and leaves no machine without a server. No timer runs here."""
+"""`up` finishes a removal in one run, without a timer, and leaves no machine without a server."""
 
 from __future__ import annotations
 
 import functools
 import random
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from kubeboot.components.load_balancer import haproxy
+from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Result
 from tests.variants import long
 
@@ -21,15 +23,8 @@ def up(centre: DataCentre, machines: Any, flags: str = "", **settings: object) -
     return centre.run(f"up --yes {flags} --config {centre.config(machines, **settings)}")
 
 
-@functools.cache
-def _created(machines: str) -> DataCentre:
-    centre = DataCentre()
-    finish(centre, machines)
-    return centre
-
-
 def created(machines: str) -> DataCentre:
-    return _created(machines).fork()
+    return clusters.created(machines).centre
 
 
 def finish(centre: DataCentre, machines: Any, flags: str = "", **settings: Any) -> Result:
@@ -44,14 +39,32 @@ def finish(centre: DataCentre, machines: Any, flags: str = "", **settings: Any) 
     return result
 
 
-def with_uninformed_worker() -> DataCentre:
+@functools.cache
+def _with_uninformed_worker() -> DataCentre:
     centre = created("cp-1 w-1")
     up(centre, "cp-1 cp-2 w-1", "--limit cp-2").require_success()
     assert len(haproxy.read_api_servers(centre["w-1"])) == 1
     return centre
 
 
-@pytest.mark.parametrize("others", ["w-1", long("lb-1 w-1"), long("e-1 w-1")])
+def with_uninformed_worker() -> DataCentre:
+    return _with_uninformed_worker().fork()
+
+
+@pytest.mark.parametrize(
+    "machines",
+    [
+        "cp-1 cp-2 w-1",
+        *map(long, ("cp-1 w-1", "cp-1 w-1 w-2", "cp-1 cp-2", "cp-1 cp-2 cp-3 w-1")),
+        *map(long, ("cp-1 lb-1 w-1", "cp-1 lb-1 lb-2", "cp-1 e-1", "cp-1 e-1 w-1", "cp-1 e-1 e-2")),
+    ],
+)
+def test_one_run_creates_a_cluster(machines: str) -> None:
+    finish(DataCentre(), machines)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("others", ["w-1", "lb-1 w-1", "e-1 w-1"])
 def test_two_runs_replace_the_only_control_plane(others: str) -> None:
     centre = created(f"cp-1 {others}")
     finish(centre, f"cp-1 cp-2 {others}")
@@ -62,10 +75,10 @@ def test_two_runs_replace_the_only_control_plane(others: str) -> None:
 @pytest.mark.parametrize(
     ("before", "after"),
     [
-        ("cp-1 cp-2 cp-3 w-1", "cp-3 cp-4 w-1 w-2"),
+        long("cp-1 cp-2 cp-3 w-1", "cp-3 cp-4 w-1 w-2"),
         ("cp-1 lb-1 w-1", "cp-1 lb-2 w-1"),
-        ("cp-1 e-1 e-2", "cp-1 cp-2 e-2 e-3"),
-        ("cp-1 cp-2 w-1", DEMOTED),
+        long("cp-1 e-1 e-2", "cp-1 cp-2 e-2 e-3"),
+        long("cp-1 cp-2 w-1", DEMOTED),
     ],
 )
 def test_one_run_replaces_the_endpoint(before: str, after: Any) -> None:
@@ -76,7 +89,8 @@ def test_one_run_replaces_the_endpoint(before: str, after: Any) -> None:
     finish(centre, after, f"--remove {leaving}" if "," in leaving else "")
 
 
-@pytest.mark.parametrize("seed", [0, *map(long, range(1, 6))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(6))
 def test_random_replacements_are_complete(seed: int) -> None:
     chance = random.Random(seed)  # noqa: S311 - test data
     kinds = ("cp", "w", *((), ("lb",), ("e",))[seed % 3])
@@ -90,17 +104,23 @@ def test_random_replacements_are_complete(seed: int) -> None:
         finish(centre, " ".join(after), leaving and f"--remove {leaving}", **settings)
 
 
-@pytest.mark.parametrize("after", ["cp-1 cp-2 w-1", "cp-2 w-1", DEMOTED])
+@pytest.mark.parametrize("after", ["cp-2 w-1", long("cp-1 cp-2 w-1"), long(DEMOTED)])
 def test_a_worker_that_an_earlier_run_left_out_is_updated(after: Any) -> None:
     finish(with_uninformed_worker(), after)
 
 
-@pytest.mark.parametrize(("before", "after"), [(None, DEMOTED), ("cp-1 w-1", "cp-1 cp-2 w-1")])
+@pytest.mark.parametrize(("before", "after"), [(None, DEMOTED), long("cp-1 w-1", "cp-1 cp-2 w-1")])
 def test_the_next_run_makes_up_for_a_missed_reload(before: str | None, after: Any) -> None:
     centre = created(before) if before else with_uninformed_worker()
-    line = f"up --yes --config {centre.config(after)}"
-    changes = [(getattr(c.where, "name", ""), c.op, c.subject) for c in centre.fork().run(line).changes]
-    assert centre.run(line, kill_after=changes.index(("w-1", "write", haproxy.CONFIG)) + 1).code == KILLED
+    write = centre["w-1"].write
+
+    def write_and_kill(path: str, *more: Any, **options: Any) -> None:
+        write(path, *more, **options)
+        if path == haproxy.CONFIG:
+            clusters.kill()
+
+    with mock.patch.object(centre["w-1"], "write", write_and_kill):
+        assert up(centre, after).code == KILLED
     assert centre["w-1"].stat(haproxy.RELOAD_PENDING)
 
     def check_worker() -> None:
@@ -128,7 +148,7 @@ def test_an_unreachable_worker_keeps_its_server() -> None:
     assert centre["cp-1"].is_active("kubelet.service")
 
 
-@pytest.mark.parametrize("is_reachable", [False, True])
+@pytest.mark.parametrize("is_reachable", [False, long(True)])
 def test_a_broken_endpoint_leaves_before_the_rollout(is_reachable: bool) -> None:
     centre = created("cp-1 cp-2 cp-3 w-1")
     if is_reachable:
@@ -175,12 +195,15 @@ def test_the_plan_shows_the_operations_of_a_removal() -> None:
         assert text in result.text
 
 
-@pytest.mark.parametrize("percent", [8, 16, 97, *map(long, (3, 12, 50))])
+@functools.cache
+def count_changes(before: str, after: str) -> int:
+    return len(up(created(before), after).changes)
+
+
+@pytest.mark.parametrize("percent", [8, 97, *map(long, (3, 12, 16, 50))])
 def test_an_interrupted_replacement_is_finished_by_the_next_run(percent: int) -> None:
-    centre = created("cp-1 cp-2 w-1")
-    config = centre.config("cp-2 w-1")
-    line = f"up --yes --config {config}"
-    changes = len(centre.fork().run(line).changes)
+    centre, changes = created("cp-1 cp-2 w-1"), count_changes("cp-1 cp-2 w-1", "cp-2 w-1")
+    line = f"up --yes --config {centre.config('cp-2 w-1')}"
     assert centre.run(line, kill_after=changes * percent // 100).code == KILLED
     finish(centre, "cp-2 w-1")
 

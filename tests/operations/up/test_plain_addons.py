@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import functools
 import json
 import shutil
 from pathlib import Path
@@ -26,31 +27,39 @@ PLACES = {
 LEDGER = "Ledger.example.org team/shop"
 
 
-@pytest.fixture
-def site(tmp_path: Path) -> Path:
-    manifests.write(tmp_path / "addons/site")
-    return tmp_path / "addons/site"
+def site(cluster: Cluster) -> Path:
+    return Path(cluster.centre.directory, "addons/site")
 
 
-@pytest.fixture
-def cluster(site: Path) -> Cluster:
+def with_files() -> Cluster:
     cluster = created("cp-1")
-    run(cluster, site, "up").require_success()
+    manifests.write(site(cluster))
     return cluster
 
 
-def run(cluster: Cluster, site: Path, line: str, /, **addons: Any) -> Report:
-    settings = {"addonTemplates": {"directory": str(site.parent)}, "addons": addons or {"site": {}}}
-    return cluster.run(line, settings)
+@functools.cache
+def _installed() -> Cluster:
+    cluster = with_files()
+    run(cluster, "up").require_success()
+    return cluster
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    return _installed().fork()
+
+
+def run(cluster: Cluster, line: str, **addons: Any) -> Report:
+    return cluster.run(line, {"addonTemplates": {"directory": "addons"}, "addons": addons or {"site": {}}})
 
 
 def missing(cluster: Cluster) -> set[str]:
     return {key for key, place in PLACES.items() if cluster.store.get(*place) is None}
 
 
-def test_objects_are_planned_by_name_and_secrets_stay_hidden(site: Path) -> None:
-    cluster = created("cp-1")
-    reports = [run(cluster, site, line) for line in ("plan -v", "up -v", "plan", "addon show site")]
+def test_objects_are_planned_by_name_and_secrets_stay_hidden() -> None:
+    cluster = with_files()
+    reports = [run(cluster, line) for line in ("plan -v", "up -v", "plan", "addon show site")]
     assert [each.code for each in reports] == [10, 0, 0, 0]
     for obj in manifests.OBJECTS.values():
         name = "/".join(reversed(obj["metadata"].values()))
@@ -70,9 +79,9 @@ def test_objects_are_planned_by_name_and_secrets_stay_hidden(site: Path) -> None
         ("ledger kind secret map namespace", (LEDGER,), "ledger kind secret map namespace"),
     ],
 )
-def test_objects_leave(cluster: Cluster, site: Path, leaving: str, asked: tuple[str], deleted: str) -> None:
-    manifests.write(site, without=leaving)
-    planned = run(cluster, site, "plan")
+def test_objects_leave(cluster: Cluster, leaving: str, asked: tuple[str], deleted: str) -> None:
+    manifests.write(site(cluster), without=leaving)
+    planned = run(cluster, "plan")
     (summary,) = (
         e.get("message", "") for e in planned.of_kind("StepEvent") if e["step"] == "addons/site/delete"
     )
@@ -80,55 +89,55 @@ def test_objects_leave(cluster: Cluster, site: Path, leaving: str, asked: tuple[
         *deleted.split()
     }
     if asked:
-        run(cluster, site, "up").require_refusal("KB_NOT_CONFIRMED", *asked, "--yes")
-        run(cluster, site, "addon enable site").require_refusal("KB_NOT_CONFIRMED", *asked)
-    run(cluster, site, "up --yes" if asked else "up").require_success()
+        run(cluster, "up").require_refusal("KB_NOT_CONFIRMED", *asked, "--yes")
+        run(cluster, "addon enable site").require_refusal("KB_NOT_CONFIRMED", *asked)
+    run(cluster, "up --yes" if asked else "up").require_success()
     assert missing(cluster) == {*deleted.split()}
-    assert run(cluster, site, "plan").code == 0
+    assert run(cluster, "plan").code == 0
 
 
-def test_the_step_itself_refuses(cluster: Cluster, site: Path) -> None:
-    manifests.write(site, without="ledger")
-    text = f"addonTemplates: {{directory: {site.parent}}}\naddons: {{site: {{}}}}\n"
+def test_the_step_itself_refuses(cluster: Cluster) -> None:
+    manifests.write(site(cluster), without="ledger")
+    text = "addonTemplates: {directory: addons}\naddons: {site: {}}\n"
     config = cluster.centre.write("init.yaml", f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n{text}")
     result = cluster.run_on("cp-1", f"init --config {config}")
     assert result.code and LEDGER in result.text and not missing(cluster)
 
 
-def test_the_last_file_is_removed(cluster: Cluster, site: Path) -> None:
-    shutil.rmtree(site.parent)
-    refused = run(cluster, site, "up --yes")
+def test_the_last_file_is_removed(cluster: Cluster) -> None:
+    shutil.rmtree(site(cluster).parent)
+    refused = run(cluster, "up --yes")
     assert refused.code and "enabled: false" in refused.text and not refused.changed
-    run(cluster, site, "up", site={"enabled": False}).require_refusal("KB_NOT_CONFIRMED", LEDGER)
-    run(cluster, site, "up --yes", site={"enabled": False}).require_success()
+    run(cluster, "up", site={"enabled": False}).require_refusal("KB_NOT_CONFIRMED", LEDGER)
+    run(cluster, "up --yes", site={"enabled": False}).require_success()
     assert missing(cluster) == PLACES.keys() - {"volume"}
-    assert run(cluster, site, "plan", site={"enabled": False}).code == 0
+    assert run(cluster, "plan", site={"enabled": False}).code == 0
 
 
-def test_a_complete_file_omits_the_addon(site: Path) -> None:
-    cluster, settings = created("cp-1"), {"complete": True, "addonTemplates": {"directory": str(site.parent)}}
+def test_a_complete_file_omits_the_addon() -> None:
+    cluster, settings = with_files(), {"complete": True, "addonTemplates": {"directory": "addons"}}
     cluster.run("up", {**settings, "addons": {"site": {}}}).require_success()
-    shutil.rmtree(site.parent)
+    shutil.rmtree(site(cluster).parent)
     cluster.run("up", settings).require_refusal("KB_NOT_CONFIRMED", LEDGER)
     cluster.run("up --yes", settings).require_success()
     assert missing(cluster) == PLACES.keys() - {"volume"}
     assert cluster.run("plan", settings).code == 0
 
 
-def test_a_reviewed_plan_is_consent(cluster: Cluster, site: Path) -> None:
-    manifests.write(site, without="ledger secret")
-    run(cluster, site, "plan --out reviewed.plan")
+def test_a_reviewed_plan_is_consent(cluster: Cluster) -> None:
+    manifests.write(site(cluster), without="ledger secret")
+    run(cluster, "plan --out reviewed.plan")
     assert manifests.PASSWORD not in Path(cluster.centre.directory, "reviewed.plan").read_text()
-    run(cluster, site, "up --plan reviewed.plan").require_success()
+    run(cluster, "up --plan reviewed.plan").require_success()
     assert missing(cluster) == {"ledger", "secret"}
 
 
-def test_a_renamed_directory_deletes_nothing(cluster: Cluster, site: Path) -> None:
+def test_a_renamed_directory_deletes_nothing(cluster: Cluster) -> None:
     def identities() -> list[str]:
         return [cluster.store.get(*place)["metadata"]["uid"] for place in PLACES.values()]
 
     before, addons = identities(), {"site": {"enabled": False}, "team": {}}
-    site.rename(site.with_name("team"))
-    run(cluster, site, "up", **addons).require_success()
+    site(cluster).rename(site(cluster).with_name("team"))
+    run(cluster, "up", **addons).require_success()
     assert identities() == before
-    assert run(cluster, site, "plan", **addons).code == 0
+    assert run(cluster, "plan", **addons).code == 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import json
 from pathlib import Path
@@ -76,22 +77,39 @@ def test_a_secret_reaches_only_its_file(tmp_path: Path) -> None:
         assert not [text for text in texts if leak in text]
 
 
-def test_a_missing_source(tmp_path: Path) -> None:
-    cluster, reviewed = with_app(), f"{tmp_path}/plan"
-    plan = cluster.run(f"plan --out {reviewed}", KEY)
+def deliver(cluster: Cluster, value: str) -> None:
+    """Apply the reviewed plan with the source, and save the next plan without it."""
+    up = cluster.run("up --plan reviewed", KEY, env={"KEY": value})
+    assert (up.code, restarts(up, APP), cluster["w-1"].content(PATH)) == (0, 1, value.encode())
+    plan = cluster.run("plan --out reviewed", KEY)
+    assert plan.code == 0 and "not compared" in plan.out and APP in announced(plan)
+
+
+@functools.cache
+def _delivered() -> Cluster:
+    cluster = with_app()
+    plan = cluster.run("plan --out reviewed", KEY)
     assert plan.code == 10 and "not compared" in plan.out
-    cluster.run(f"up --plan {reviewed}", KEY, env={"KEY": ""}).require_refusal("KB_PREFLIGHT", "KEY", "w-1")
-    for value in ("first", "second"):
-        up = cluster.run(f"up --plan {reviewed}", KEY, env={"KEY": value})
-        assert (up.code, restarts(up, APP), cluster["w-1"].content(PATH)) == (0, 1, value.encode())
-        plan = cluster.run(f"plan --out {reviewed}", KEY)
-        assert plan.code == 0 and "not compared" in plan.out and APP in announced(plan)
+    cluster.run("up --plan reviewed", KEY, env={"KEY": ""}).require_refusal("KB_PREFLIGHT", "KEY", "w-1")
+    deliver(cluster, "first")
+    return cluster
+
+
+def test_a_file_stays_while_its_source_is_missing() -> None:
+    cluster = _delivered().fork()
     kept = cluster.run("up", KEY)
-    assert (kept.code, kept.changed, cluster["w-1"].content(PATH)) == (0, set(), b"second")
+    assert (kept.code, kept.changed, cluster["w-1"].content(PATH)) == (0, set(), b"first")
     cluster["w-1"].write(PATH, b"edited", 0o600)
     assert f"Drift-pool/file{PATH}" in cluster.run("doctor").out
     cluster["w-1"].remove(PATH)
     assert "FileSource" in cluster.run("doctor").out
+
+
+@pytest.mark.long
+def test_a_missing_source_blocks_neither_a_later_value_nor_an_upgrade() -> None:
+    cluster = _delivered().fork()
+    deliver(cluster, "second")
+    cluster["w-1"].remove(PATH)
     cluster.run(f"upgrade apply {PATCH}").require_success()
 
 
@@ -101,6 +119,7 @@ def test_inline_content_is_reviewed(tmp_path: Path) -> None:
     cluster.run(f"up --plan {tmp_path}/plan", pool({"path": PATH, "content": "b"})).require_refusal("KB_PLAN")
 
 
+@pytest.mark.long
 def test_a_unit_restarts_once_also_after_an_interruption_unless_it_is_stopped() -> None:
     cluster = with_app()
     paths = (PATH, f"/etc/systemd/system/{APP}.d/50-pool.conf")
