@@ -24,8 +24,8 @@ from tests.fakes.source import FakeSource
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
-SIZE, ROOM = 50, 12
-DEAD = frozenset({7, 23, 50})
+SIZE, ROOM = 20, 5
+DEAD = frozenset({7, 13, 20})
 
 
 @pytest.fixture(scope="module")

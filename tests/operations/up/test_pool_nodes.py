@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 from typing import Any
 
@@ -10,6 +11,7 @@ import pytest
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import pool_marks
 from tests.fakes.datacentre.clusters import NEW, Cluster, Report, at, by_kubeadm, created, kill
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -19,6 +21,7 @@ GPU = {"gpu": {"labels": {"disk": "ssd", ROLE: ""}, "taints": [TAINT]}}
 OF_GPU = {"disk": "ssd", ROLE: "", "gpu:NoSchedule": "yes"}
 EMPTY: dict[str, Any] = {"gpu": {}}
 IN_GPU = {"pools": ["gpu"]}
+WITH_OWN_DISK = {"w-1": IN_GPU | {"labels": {"disk": "hdd"}}}
 
 
 def run(cluster: Cluster, line: str, hosts: dict[str, Any], listen: Any = None, **settings: Any) -> Report:
@@ -65,34 +68,47 @@ def join(cluster: Cluster, name: str, options: str) -> Report:
     return cluster.run_on(name, f"{line[line.index('join') :].strip()} {options}").require_success()
 
 
-@pytest.mark.parametrize("name", ["cp-1", "w-1"])
-@pytest.mark.parametrize(("hosts", "pools"), [(IN_GPU, EMPTY), ({}, GPU)], ids=["emptied", "left"])
-def test_only_the_pools_marks_come_and_go(name: str, hosts: Any, pools: Any) -> None:
+def marked_by_hand(name: str) -> Cluster:
     cluster = created("cp-1 w-1")
     mark_by_hand(cluster, name, {"team": "a"}, {"key": "mine", "effect": "NoSchedule"})
+    return cluster
+
+
+@functools.cache
+def _in_gpu(name: str) -> Cluster:
+    cluster = marked_by_hand(name)
     before = marks(cluster, name)
-    labels = cluster.store.get("nodes", name)["metadata"]["labels"].copy()
     assert up(cluster, {name: IN_GPU}, pools=GPU).stopped("kubelet") == [name]
     assert marks(cluster, name) == before | OF_GPU
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("name", "way"), [("w-1", "emptied"), ("w-1", "left"), long("cp-1", "emptied"), ("cp-1", "left")]
+)
+def test_only_the_pools_marks_come_and_go(name: str, way: str) -> None:
+    before, cluster = marked_by_hand(name), _in_gpu(name).fork()
+    hosts, pools = ({}, GPU) if way == "left" else (IN_GPU, EMPTY)
     up(cluster, {name: hosts}, pools=pools)
-    assert marks(cluster, name) == before
+    assert marks(cluster, name) == marks(before, name)
+    labels = before.store.get("nodes", name)["metadata"]["labels"]
     assert cluster.store.get("nodes", name)["metadata"]["labels"] == labels
 
 
 def test_the_layers_override_each_other_and_return() -> None:
-    cluster, taint = created("cp-1 w-1"), {"key": "t", "effect": "PreferNoSchedule"}
+    """Each key is set by the layer of the same name and by all below it. Then that layer gives it up."""
+    cluster, order = created("cp-1 w-1"), ("cluster", "all", "worker", "a", "b", "host")
 
-    def layer(value: str) -> dict[str, Any]:
-        return {"labels": {"zone": value}, "taints": [taint | {"value": value}]}
+    def layer(value: str, keys: tuple[str, ...]) -> dict[str, Any]:
+        taints = [{"key": key, "value": value, "effect": "PreferNoSchedule"} for key in keys]
+        return {"labels": dict.fromkeys(keys, value), "taints": taints} if keys else {}
 
-    pools = {name: layer(name) for name in ("all", "worker", "a", "b")}
-    settings = {"node": layer("cluster"), "complete": True}
-    up(cluster, {"w-1": {"pools": ["a", "b"], **layer("host")}}, pools=pools, **settings)
-    assert marks(cluster, "w-1") == {"zone": "host", "t:PreferNoSchedule": "host"}
-    for name in ("b", "a", "worker", "all", "cluster"):
-        up(cluster, {"w-1": {"pools": ["a", "b"]}}, pools=pools, **settings)
-        assert marks(cluster, "w-1") == {"zone": name, "t:PreferNoSchedule": name}
-        pools[name] = {}
+    for given_up, winners in ((0, order[1:]), (1, order[:-1])):
+        pools = {name: layer(name, order[order.index(name) + given_up :]) for name in order[1:]}
+        hosts = {"w-1": {"pools": ["a", "b"], **pools.pop("host")}}
+        up(cluster, hosts, pools=pools, node=layer("cluster", order[1:]), complete=True)
+        labels = dict(zip(order[1:], winners, strict=True))
+        assert marks(cluster, "w-1") == labels | {f"{key}:PreferNoSchedule": labels[key] for key in labels}
 
 
 def test_a_pool_neither_removes_nor_restores_the_control_planes_taint() -> None:
@@ -105,23 +121,37 @@ def test_a_pool_neither_removes_nor_restores_the_control_planes_taint() -> None:
 
 
 def test_a_machine_that_misses_the_change_loses_its_marks_later() -> None:
-    cluster = created("cp-1 w-1")
-    up(cluster, {"w-1": IN_GPU}, pools=GPU)
+    cluster = _in_gpu("w-1").fork()
     run(cluster, "up --limit cp-1", {"w-1": IN_GPU}, pools=EMPTY).require_success()
     run(cluster, "up", {"w-1": IN_GPU}, at("node/mark", kill, "w-1"), pools=EMPTY)
     up(cluster, {"w-1": IN_GPU}, pools=EMPTY)
-    assert marks(cluster, "w-1") == {}
+    assert marks(cluster, "w-1") == {"team": "a", "mine:NoSchedule": ""}
 
 
-@pytest.mark.parametrize("is_interrupted", [False, True])
-@pytest.mark.parametrize("way", ["emptied", "emptied earlier", "left"])
-def test_a_worker_that_has_joined_by_itself_loses_its_marks(way: str, is_interrupted: bool) -> None:
+@functools.cache
+def _joined_by_itself() -> Cluster:
     cluster = created("cp-1")
     up(cluster, {}, pools=GPU)
     own = cluster.centre.config("", node={"labels": {"rack": "7"}})
     assert f"left out the label {ROLE}" in join(cluster, "w-1", f"--pool gpu --config {own}").text
     assert marks(cluster, "w-1") == {"disk": "ssd", "gpu:NoSchedule": "yes", "rack": "7"}
     assert not join(cluster, "w-1", "").disruptions
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("way", "is_interrupted"),
+    [
+        ("emptied", True),
+        ("left", False),
+        long("emptied earlier", False),
+        long("emptied", False),
+        long("emptied earlier", True),
+        long("left", True),
+    ],
+)
+def test_a_worker_that_has_joined_by_itself_loses_its_marks(way: str, is_interrupted: bool) -> None:
+    cluster = _joined_by_itself().fork()
     if way == "emptied earlier":
         up(cluster, {}, pools=EMPTY)
     cluster = cluster.only("cp-1 w-1")
@@ -132,10 +162,15 @@ def test_a_worker_that_has_joined_by_itself_loses_its_marks(way: str, is_interru
     assert marks(cluster, "w-1") == {"rack": "7"}
 
 
-def test_join_changes_nothing_on_a_listed_worker() -> None:
+@functools.cache
+def _with_own_disk() -> Cluster:
     cluster = created("cp-1 w-1")
-    up(cluster, {"w-1": IN_GPU | {"labels": {"disk": "hdd"}}}, pools=GPU)
-    report = join(cluster, "w-1", "")
+    up(cluster, WITH_OWN_DISK, pools=GPU | {"all": {"labels": {ROLE: ""}, "kubelet": {"maxPods": 50}}})
+    return cluster
+
+
+def test_join_changes_nothing_on_a_listed_worker() -> None:
+    report = join(_with_own_disk().fork(), "w-1", "")
     assert not report.disruptions and "left out the label" not in report.text
 
 
@@ -151,6 +186,7 @@ def test_a_workers_files_remove_nothing_that_others_have_set() -> None:
     assert "only its own files say that a pool set it" in report.text
 
 
+@pytest.mark.long
 def test_a_kubelet_setting_restarts_only_the_kubelets_that_it_changes() -> None:
     cluster, hosts = created("cp-1 w-1 w-2"), {"w-1": IN_GPU}
     pools = {"gpu": {"kubelet": {"maxPods": 60}}}
@@ -180,10 +216,9 @@ def test_an_adoption_applies_the_pools() -> None:
 
 
 def test_an_upgrade_and_doctor_know_the_pools_settings() -> None:
-    cluster, hosts = created("cp-1 w-1"), {"w-1": IN_GPU | {"labels": {"disk": "hdd"}}}
-    up(cluster, hosts, pools=GPU | {"all": {"labels": {ROLE: ""}, "kubelet": {"maxPods": 50}}})
+    cluster = _with_own_disk().fork()
     for name in cluster.names:
         assert not [each for each in cluster.run_on(name, "doctor").findings if each.startswith("Drift")]
-    run(cluster, f"upgrade apply {NEW}", hosts).require_success()
+    run(cluster, f"upgrade apply {NEW}", WITH_OWN_DISK).require_success()
     assert cluster["w-1"].programs["kubelet"].config["maxPods"] == 50
     assert marks(cluster, "w-1") == OF_GPU | {"disk": "hdd"}

@@ -15,6 +15,7 @@ from tests.fakes import managed_fields
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre
 from tests.fakes.datacentre.clusters import NEW, SINGLE, Cluster, at, kill
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -81,12 +82,17 @@ def cluster() -> Cluster:
     return _handed_over().fork()
 
 
-def test_no_command_changes_it(cluster: Cluster) -> None:
+def test_no_update_changes_it(cluster: Cluster) -> None:
     before = objects(cluster)
     cluster.run_on("cp-1", "init").require_success()
     for line in ("up", "addon enable shop", "addon enable metrics-server", f"upgrade apply {NEW} --yes"):
         cluster.run(line).require_success()
         assert objects(cluster) == before, line
+
+
+@pytest.mark.long
+def test_no_rotation_or_restore_changes_it(cluster: Cluster) -> None:
+    before = objects(cluster)
     rotation = cluster.run("certs rotate-ca ca --yes")
     rotation.require_success()
     assert any("handed over" in each and "metrics-server" in each for each in rotation.warnings)
@@ -143,7 +149,9 @@ def test_a_forgotten_addon_keeps_its_objects(cluster: Cluster) -> None:
     assert colour(cluster) == "green"
 
 
-@pytest.mark.parametrize("step", ["record", "namespace-shop", "configmap-shop-settings", "recorded"])
+@pytest.mark.parametrize(
+    "step", ["configmap-shop-settings", *map(long, ("record", "namespace-shop", "recorded"))]
+)
 def test_an_interrupted_creation_is_finished(step: str) -> None:
     cluster = Cluster(DataCentre(), SINGLE)
     settings = {"addons": {"shop": {"managed": False}}, **shop(secret=True)}
@@ -154,14 +162,14 @@ def test_an_interrupted_creation_is_finished(step: str) -> None:
     assert not cluster.run("up").changed
 
 
-@pytest.mark.parametrize("name", addons.shipped())
-def test_every_built_in_addon_is_installed_once(name: str) -> None:
-    cluster = clusters.created(SINGLE, addons={"local-path": {"managed": False}})
-    more = " --set addresses=10.0.0.200-10.0.0.209" if name == "metallb" else ""
-    cluster.run(f"addon enable {name} --set managed=false --no-wait{more}").require_success()
-    installed = [each.split() for each in objects(cluster)]
-    assert installed
-    for kind, key in installed:
+def test_every_built_in_addon_is_installed_once() -> None:
+    cluster = clusters.created(SINGLE)
+    for name in dict.fromkeys(("local-path", *addons.shipped())):  # Others need its volumes.
+        earlier = objects(cluster)
+        more = " --set addresses=10.0.0.200-10.0.0.209" if name == "metallb" else ""
+        cluster.run(f"addon enable {name} --set managed=false --no-wait{more}").require_success()
+        assert objects(cluster).keys() > earlier.keys(), name
+    for kind, key in map(str.split, objects(cluster)):
         if kind == "deployments":
             cluster.patch(kind, key, spec={"replicas": 0})
         else:
