@@ -9,11 +9,16 @@ from unittest import mock
 
 import pytest
 
-from kubeboot.engine.step import View
-from kubeboot.steps import waits
+from kubeboot.base import yaml_text
+from kubeboot.components.kubelet import checkpoint_change, kubelet_service
+from kubeboot.engine.step import Drift, Ok, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.steps import files, waits
 from tests.fakes.datacentre import resource_managers
-from tests.fakes.datacentre.centre import KILLED, PASSPHRASE
-from tests.fakes.datacentre.clusters import NEW, Cluster, created
+from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions
+from tests.fakes.datacentre.clusters import NEW, OLD, Cluster, at, created, kill
+from tests.fakes.datacentre.resource_managers import CPU, MEMORY
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -68,7 +73,7 @@ def test_a_users_cordon_stays() -> None:
 
 def test_a_kubelet_that_crashes_on_its_checkpoint_is_repaired() -> None:
     cluster = created("cp-1 w-1")
-    cluster["w-1"].write(resource_managers.CPU, b'{"policyName": "static"}')
+    cluster["w-1"].write(CPU, b'{"policyName": "static"}')
     cluster["w-1"].restart("kubelet.service")
     cluster.centre.wait(120)
     assert "kubelet" not in cluster["w-1"].programs
@@ -106,19 +111,77 @@ def never_ready_with_static_cpus(condition: waits.NodeReady, node: Any, view: Vi
     return "it is broken" if is_static and condition.name == "w-1" else None
 
 
-@pytest.mark.parametrize("machines", ["cp-1", long("cp-1 w-1")])
+def kill_and_resume(cluster: Cluster, **moment: Any) -> bool:
+    """Return whether the first run was killed before its end."""
+    first = cluster.run("up", STATIC, **moment)
+    seen = first.disruptions + cluster.run("up", STATIC).require_success().disruptions
+    order = [each.op for each in seen if each.machine == cluster.names[-1]]
+    assert order.index("evict") < order.index("stop"), moment
+    require_policy(cluster, "static")
+    return first.code == KILLED
+
+
+@pytest.mark.parametrize(
+    "moment",
+    [{"kill_after": Disruptions(1)}, {"listen": at(kubelet_service.SERVICE, kill)}],
+    ids=["in the drain", "before the restart"],
+)
+def test_a_killed_run_is_resumed(moment: dict[str, Any]) -> None:
+    assert kill_and_resume(with_application("cp-1"), **moment)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("machines", ["cp-1", "cp-1 w-1"])
 @pytest.mark.parametrize("stride", [7, pytest.param(1, marks=pytest.mark.chaos)])
 def test_a_run_that_is_killed_anywhere_is_resumed(machines: str, stride: int) -> None:
     start = with_application(machines)
     for changes in itertools.count(1, stride):
-        cluster = start.fork()
-        first = cluster.run("up", STATIC, kill_after=changes)
-        seen = first.disruptions + cluster.run("up", STATIC).require_success().disruptions
-        order = [each.op for each in seen if each.machine == cluster.names[-1]]
-        assert order.index("evict") < order.index("stop"), changes
-        require_policy(cluster, "static")
-        if first.code != KILLED:
+        if not kill_and_resume(start.fork(), kill_after=changes):
             break
+
+
+def reserving(memory: str) -> dict[str, Any]:
+    return {"reservedMemory": [{"numaNode": 0, "limits": {"memory": memory}}]}
+
+
+CPUS, PAGES = STATIC["kubelet"], {"memoryManagerPolicy": "Static", **reserving("200Mi")}
+
+
+@pytest.mark.parametrize(
+    ("present", "change", "outdated"),
+    [
+        ({}, CPUS, [CPU]),
+        ({}, PAGES, [MEMORY]),
+        ({}, {"kubeReserved": {"cpu": "1100m"}, "reservedSystemCPUs": "1", **reserving("300Mi")}, []),
+        (CPUS, {"cpuManagerPolicy": "none"}, [CPU]),
+        (CPUS, {"kubeReserved": {"cpu": "700m"}}, []),
+        (CPUS, {"kubeReserved": {"cpu": "1100m"}}, [CPU]),
+        (CPUS, {"reservedSystemCPUs": "1"}, [CPU]),
+        (CPUS, {"cpuManagerPolicyOptions": {"strict-cpu-reservation": "true"}}, [CPU]),
+        ({**CPUS, "reservedSystemCPUs": "1"}, {"kubeReserved": {"cpu": "1100m"}}, []),
+        (PAGES, {"memoryManagerPolicy": "None"}, [MEMORY]),
+        (PAGES, reserving("300Mi"), [MEMORY]),
+        (PAGES, CPUS, [CPU]),
+        ({**CPUS, **PAGES}, {"maxPods": 60}, []),
+        ({**CPUS, **PAGES}, {"kubeReserved": {"cpu": "1100m"}, **reserving("300Mi")}, [CPU, MEMORY]),
+    ],
+)
+def test_only_a_checkpoint_that_contradicts_the_new_settings_is_discarded(
+    present: dict[str, Any], change: dict[str, Any], outdated: list[str]
+) -> None:
+    machine, path = created("cp-1")["cp-1"], kubelet_service.CONFIG
+    fields = yaml_text.load(machine.content(path).decode()) | present
+    machine.write(path, yaml_text.dump(fields).encode())
+    for checkpoint in (CPU, MEMORY):
+        machine.remove(checkpoint)
+    resource_managers.restore(machine, fields, {})
+    data = yaml_text.dump(fields | change).encode()
+    planned = files.EnsureFile(id="kubelet/config", title="Configure", on="cp-1", path=path, data=data)
+    step = checkpoint_change.MarkCheckpoints(
+        id=checkpoint_change.STEP, title="Compare", on="cp-1", version=OLD, planned=(planned,)
+    )
+    expected = Drift(f"discard {', '.join(outdated)}", "remove") if outdated else Ok()
+    assert step.check(View(machine, NoApi()), Values()) == expected
 
 
 def draw(chance: random.Random) -> dict[str, Any]:
@@ -135,12 +198,13 @@ def draw(chance: random.Random) -> dict[str, Any]:
     }
 
 
-@pytest.mark.parametrize("seed", [0, *map(long, range(1, 6))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(6))
 def test_a_node_is_drained_exactly_if_its_kubelet_needs_another_checkpoint(seed: int) -> None:
     chance, cluster = random.Random(seed), created("cp-1")  # noqa: S311
     settings = draw(chance)
     for _ in range(6):
-        paths = (resource_managers.CPU, resource_managers.MEMORY)
+        paths = (CPU, MEMORY)
         before = [*map(cluster["cp-1"].content, paths)]
         report = cluster.run("up", {"kubelet": settings}).require_success()
         assert "kubelet" in cluster["cp-1"].programs and not cluster.cordoned
