@@ -20,6 +20,7 @@ from tests.fakes.api import FakeApi
 from tests.fakes.datacentre import clusters, pods, scheduler
 from tests.fakes.datacentre.clusters import Cluster
 from tests.fakes.datacentre.store import name_of
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -93,7 +94,7 @@ def require_moved(cluster: Cluster) -> None:
     assert exposures(cluster) == ()
 
 
-@pytest.mark.parametrize("version", ["per Node", "anywhere"])
+@pytest.mark.parametrize("version", [long("per Node"), "anywhere"])
 def test_one_up_takes_the_token_from_the_workers(version: str) -> None:
     cluster = enabled(version)
     assert exposures(cluster)
@@ -113,7 +114,7 @@ def cordon(cluster: Cluster, is_on: bool) -> None:
     cluster.patch("nodes", "cp-1", spec={"unschedulable": is_on})
 
 
-@pytest.mark.parametrize("version", ["per Node", "anywhere"])
+@pytest.mark.parametrize("version", ["per Node", long("anywhere")])
 def test_without_room_the_old_pods_stay(version: str) -> None:
     cluster = enabled(version)
     cordon(cluster, True)

@@ -26,6 +26,7 @@ from tests.fakes.site import Site
 from tests.fakes.site_roles import DedicatedMachines, TwoControlPlanes
 from tests.fakes.typed_worlds import Said
 from tests.fakes.world import State
+from tests.variants import long
 
 pytestmark = pytest.mark.sim
 
@@ -123,6 +124,7 @@ def test_every_setting_can_be_reverted(apply: Apply, seed: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds())
 @pytest.mark.parametrize("layout", [TwoControlPlanes, DedicatedMachines])
 def test_the_commands_agree_for_the_other_roles_too(layout: type[Site], seed: int) -> None:
@@ -140,7 +142,7 @@ def test_the_commands_agree_for_the_other_roles_too(layout: type[Site], seed: in
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("half", [0, 1])
+@pytest.mark.parametrize("half", [0, long(1)])
 def test_the_first_run_plans_the_same_for_dedicated_machines_as_later_runs(half: int) -> None:
     site = DedicatedMachines()
     said = document({name: VALUES[name] for name in sorted(draw(SEED)[half])})

@@ -54,17 +54,20 @@ def notices(report: Report) -> str:
     return "\n".join(each["message"] for each in report.of_kind("Notice"))
 
 
-def test_only_what_a_complete_file_has_set_is_undone() -> None:
+@pytest.mark.parametrize("is_upgraded", [False, long(True)])
+def test_only_what_a_complete_file_has_set_is_undone(is_upgraded: bool) -> None:
     cluster = created(SMALL, **FIRST)
     cluster.run("up", {"dns": {"replicas": 3}}).require_success()
     cluster.run("addon enable metrics-server --no-wait", EMPTY).require_success()
-    cluster.run("upgrade apply 1.37", EMPTY).require_success()
+    if is_upgraded:
+        cluster.run("upgrade apply 1.37", EMPTY).require_success()
     assert settings(cluster)["kubelet"] == {"maxPods": 60}
     assert "complete" not in settings(cluster)
     planned = cluster.run("plan", EMPTY)
     assert planned.code == 10
     assert "resets them: addons.local-path, kubelet.maxPods, node.labels.rack" in notices(planned)
-    assert "lacks: addons.metrics-server, dns.replicas;" in notices(planned)
+    version = "" if is_upgraded else ", kubernetesVersion"  # The cluster begins with an older version.
+    assert f"lacks: addons.metrics-server, dns.replicas{version};" in notices(planned)
     cluster.run("up", EMPTY).require_success()
     assert (settings(cluster)["kubelet"], settings(cluster)["dns"]["replicas"], racks(cluster)) == ({}, 3, [])
     assert (has_addon(cluster, "local-path"), has_addon(cluster, "metrics-server")) == (False, True)
@@ -191,7 +194,7 @@ def test_an_omitted_addon_keeps_its_data() -> None:
     volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "data"}, "spec": {}}
     claim = {**volume, "kind": "PersistentVolumeClaim", "metadata": {"name": "data", "namespace": "shop"}}
     space = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}
-    cluster, own = created(SMALL), {**EMPTY, "addonTemplates": {"directory": "addons"}}
+    cluster, own = created(SINGLE), {**EMPTY, "addonTemplates": {"directory": "addons"}}
     directory = Path(cluster.centre.directory, "addons", "shop")
     directory.mkdir(parents=True)
     (directory / "all.yaml").write_text("\n---\n".join(map(json.dumps, (space, volume, claim))))

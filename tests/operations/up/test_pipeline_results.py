@@ -134,7 +134,7 @@ def test_the_markdown_has_the_last_json_document_with_disruptions_first() -> Non
     assert printed.code == 10 and printed.out.startswith("## ") and places == sorted(places)
 
 
-@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize("count", [1, long(2)])
 def test_sigterm_ends_a_run_with_a_result(count: int) -> None:
     def terminate() -> None:
         for _ in range(count):

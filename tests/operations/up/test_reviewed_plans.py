@@ -41,7 +41,7 @@ def named(report: Report, action: str) -> set[str]:
 
 
 @pytest.mark.parametrize(
-    "name", [name if name in ("oidc", "kubelet", "kubeProxy") else long(name) for name in settings.VALUES]
+    "name", [name if name in ("oidc", "kubeProxy") else long(name) for name in settings.VALUES]
 )
 def test_a_plan_names_the_setting_and_every_restart(name: str) -> None:
     cluster = created(SMALL)
@@ -111,9 +111,7 @@ def begin(change: Change) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize(
-    ("name", "kills"), [("settings", 1), ("upgrade", 1), *(long(name, 5) for name in CHANGES)]
-)
+@pytest.mark.parametrize(("name", "kills"), [("settings", 1), *(long(name, 5) for name in CHANGES)])
 def test_the_same_plan_resumes_after_a_kill(name: str, kills: int) -> None:
     wanted, start = CHANGES[name].wanted, begin(CHANGES[name])
     total = len(start.fork().run(APPLY, wanted).require_success().changes)

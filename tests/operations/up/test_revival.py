@@ -14,6 +14,7 @@ from kubeboot.steps.restarts import API_SERVER, KUBELET_UNIT
 from tests.fakes.datacentre.clusters import NEW, SMALL, Cluster, at, created, kill
 from tests.fakes.datacentre.controllers import is_ready
 from tests.fakes.datacentre.machine import Machine
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -63,8 +64,14 @@ def rotating() -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("damage", DAMAGES)
-@pytest.mark.parametrize("command", ["up", "init"])
+@pytest.mark.parametrize(
+    ("command", "damage"),
+    [
+        *(("up", each) for each in DAMAGES),
+        ("init", DAMAGES[0]),
+        *(long("init", each) for each in DAMAGES[1:]),
+    ],
+)
 def test_a_rotation_is_refused_after_the_revival(rotating: Cluster, command: str, damage: Damage) -> None:
     cluster = damaged(rotating.fork(), damage)
     config = cluster.centre.config(SMALL if command == "up" else "", **MAX_PODS)
