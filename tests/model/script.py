@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
+import copy
+from typing import Any, Self
 
 from tests.fakes.datacentre.centre import KillPoint, Result
 from tests.model import facts
@@ -18,6 +19,10 @@ class Script(Session):
         super().__init__(Estate.of(topology, neighbour))
         self.cluster = self.estate.clusters[0]
         del self.cluster.wanted[facts.VERSION]
+
+    def fork(self) -> Self:
+        """Return an independent copy of the machines and of the model."""
+        return copy.deepcopy(self, {id(self.centre): self.centre.fork()})
 
     def config(self, machines: Inventory | None = None, **settings: object) -> str:
         file = self.centre.config(machines or self.cluster.members, clusterName=self.cluster.name, **settings)

@@ -7,9 +7,8 @@ import random
 import pytest
 
 from kubeboot.host.downloads import Cause
-from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
-from tests.model import sequence
-from tests.model.commands import WORKER
+from tests.fakes.datacentre.centre import DataCentre
+from tests.model import lifecycle, sequence
 from tests.model.estate import Estate
 from tests.model.operator import Operator
 from tests.model.rules import members
@@ -19,15 +18,8 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 def test_a_restore_an_upgrade_an_addon_and_a_join_send_nothing() -> None:
-    script = Script("small")
-    script.fleet(f"backup create own.backup {PASSPHRASE}").require_success()
-    machines = script.cluster.members
-    script.estate.install("a-cp-1")
-    script.fleet(f"restore own.backup {PASSPHRASE}", machines).require_success()
-    script.fleet("upgrade apply 1.37").require_success()
-    machines = machines | {script.estate.install("new"): WORKER}
-    script.fleet("up", machines, settings={"addons": {"metrics-server": {}}}).require_success()
-    for uplink in (script.centre[name].uplink for name in machines):
+    script = lifecycle.stages().extended
+    for uplink in (script.centre[name].uplink for name in ("a-cp-1", "a-w-1", "new-cp", "new-w")):
         assert not uplink.received
         assert all(any(part in url for url in uplink.asked) for part in ("kubelet v1.37", "metrics-server"))
 

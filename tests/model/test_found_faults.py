@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+
 import pytest
 
 from kubeboot.cluster.machine import affiliation
@@ -9,13 +11,30 @@ from kubeboot.cluster.protections import revocations
 from kubeboot.components.etcd.withdrawals import Withdrawals
 from kubeboot.components.load_balancer import haproxy
 from tests.fakes.datacentre import scheduler
-from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions
+from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions, Result
 from tests.model import facts, sites
 from tests.model.commands import CONTROL_PLANE
 from tests.model.script import Script
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+
+@functools.cache
+def upgraded_after_a_snapshot(topology: str) -> tuple[Script, Result]:
+    """Return a script, which is shared and must be forked, and the result of its upgrade."""
+    script = Script(topology)
+    script.local("a-e-1", "etcd snapshot save ./old.db").require_success()
+    return script, script.fleet("upgrade apply 1.37").require_success()
+
+
+@functools.cache
+def killed_after_stopping_etcd(topology: str) -> Script:
+    """Return a script with an interrupted upgrade. It is shared, so fork it."""
+    stops = [each.subject for each in upgraded_after_a_snapshot(topology)[1].disruptions]
+    script = Script(topology)
+    assert script.fleet("upgrade apply 1.37", kill=Disruptions(stops.index("etcd") + 1)).code == KILLED
+    return script
 
 
 def test_the_invariants_notice_a_broken_guard(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -71,9 +90,7 @@ def test_the_owners_etcd_is_left_alone_after_the_adopted_control_plane_is_replac
 
 
 def test_an_old_snapshot_on_a_dedicated_etcd_does_not_downgrade_the_control_plane() -> None:
-    script = Script("small dedicated")
-    script.local("a-e-1", "etcd snapshot save ./old.db").require_success()
-    script.fleet("upgrade apply 1.37").require_success()
+    script = upgraded_after_a_snapshot("small dedicated")[0].fork()
     script.local("a-e-1", "etcd snapshot restore ./old.db").require_success()
     for line in ("certs rotate-ca sa", "up"):
         assert "kubeboot upgrade apply v1.37" in script.fleet(line).err
@@ -94,9 +111,7 @@ def test_a_dedicated_etcd_warns_about_a_snapshot_with_a_retired_encryption_key()
 @pytest.mark.parametrize("topology", ["small dedicated", long("dedicated")])
 @pytest.mark.parametrize("line", ["upgrade apply 1.37", "upgrade abort"])
 def test_an_upgrade_starts_the_etcd_member_that_a_killed_run_stopped(topology: str, line: str) -> None:
-    stops = [each.subject for each in Script(topology).fleet("upgrade apply 1.37").disruptions]
-    script = Script(topology)
-    assert script.fleet("upgrade apply 1.37", kill=Disruptions(stops.index("etcd") + 1)).code == KILLED
+    script = killed_after_stopping_etcd(topology).fork()
     assert not all(script.centre[name].programs for name in script.cluster.having("etcd"))
     script.fleet(line).require_success()
 
@@ -126,6 +141,7 @@ def test_an_upgrade_is_refused_during_an_unfinished_etcd_repair() -> None:
     assert "KB_ETCD_REPAIR" in refusal.err and not refusal.changes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("cordoned", "other"), [("a-w-1", "a-w-2"), ("a-w-2", "a-w-1")])
 def test_a_resumed_upgrade_drains_onto_the_worker_that_it_had_cordoned(cordoned: str, other: str) -> None:
     script = Script("adopted")

@@ -16,15 +16,17 @@ from tests.model import maintenance
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-QUICK, MANY = range(5), range(5, 105)
-_PART = 25
+QUICK = (0, 4)
+"""A removal and a reboot, which begin with the same cluster of four workers."""
+MANY = [seed for seed in range(105) if seed not in QUICK]
+_PART = 26
 FORMER_FAULTS = (113, 137, 159, 167, 183, 467, 540, 555, 597, 610, 625, 967)
 
 
 @pytest.mark.parametrize(
     "seeds",
     [QUICK, long(FORMER_FAULTS), *(long(MANY[n : n + _PART]) for n in range(0, len(MANY), _PART))],
-    ids=str,
+    ids=lambda seeds: f"{seeds[0]}-{seeds[-1]}",
 )
 def test_generated_runs_obey_the_rule(seeds: Sequence[int]) -> None:
     counts = sum((maintenance.run(seed).counts for seed in seeds), collections.Counter[str]())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 
 import pytest
@@ -29,7 +30,6 @@ both_directions = pytest.mark.parametrize("wanted", ["wireguard", long("none")])
 class Site(Script):
     def __init__(self, encryption: str = "none", topology: str = "small") -> None:
         super().__init__(topology)
-        self.worker = self.centre["a-w-1"]
         if encryption != "none":
             self.up(encryption).require_success()
 
@@ -45,28 +45,53 @@ class Site(Script):
         return self.fleet(f"up {flag}", machines, kill, settings=settings, wants=wants)
 
     def back_up(self) -> None:
-        self.fleet(f"backup create saved {PASSPHRASE}").require_success()
-        self.backup = self.cluster.record("saved")
+        file = f"saved-{self.centre.next_number()}"
+        self.fleet(f"backup create {file} {PASSPHRASE}").require_success()
+        self.backup = self.cluster.record(file)
 
     def restore(self) -> Result:
         machines = self.cluster.members
         self.estate.install("a-cp-1")
-        return self.fleet(f"restore saved {PASSPHRASE}", machines, restores=self.backup).require_success()
+        line = f"restore {self.backup.file} {PASSPHRASE}"
+        return self.fleet(line, machines, restores=self.backup).require_success()
 
     def stop_at_probe(self, wanted: str) -> Result:
         self.worker.blocked_ports.add(BY_ENCRYPTION[wanted].ipv4.port)
         return self.up(wanted)
 
     @property
+    def worker(self) -> Machine:
+        return self.centre["a-w-1"]
+
+    @property
     def backend(self) -> Backend | None:
         return pod_network.carrier(self.centre["a-cp-1"], self.worker)
 
 
+@functools.cache
+def switched(wanted: str, topology: str) -> tuple[Site, Result]:
+    """Return a site that was backed up and then switched, and the result. It is shared, so fork it."""
+    site = switched("wireguard", topology)[0].fork() if wanted == "none" else Site("none", topology)
+    site.back_up()
+    return site, site.up(wanted).require_success()
+
+
+@functools.cache
+def _blocked(wanted: str) -> tuple[Site, Result]:
+    site = Site(OTHER[wanted])
+    return site, site.stop_at_probe(wanted)
+
+
+def blocked(wanted: str) -> Site:
+    """Return a site whose switch has stopped, because the worker blocks the new port."""
+    return _blocked(wanted)[0].fork()
+
+
 @pytest.mark.parametrize("topology", ["small", *map(long, ("stacked", "dedicated", "adopted"))])
 def test_a_cluster_switches_and_returns_without_restarting_anything_else(topology: str) -> None:
-    site = Site("none", topology)
     for wanted in ("wireguard", "none"):
-        assert site.up(wanted).require_success().disruptions == []
+        site, result = switched(wanted, topology)
+        assert result.disruptions == []
         assert site.backend == BY_ENCRYPTION[wanted]
 
 
@@ -97,6 +122,7 @@ def test_a_killed_switch_resumes_or_goes_back(wanted: str, every: int) -> None:
             assert site.backend == BY_ENCRYPTION[choice or wanted]
 
 
+@pytest.mark.long
 def test_the_invariants_notice_traffic_that_moves_too_early(monkeypatch: pytest.MonkeyPatch) -> None:
     site = Site()
     monkeypatch.setattr(ClusterSwitch, "probe", lambda self: None)
@@ -106,8 +132,7 @@ def test_the_invariants_notice_traffic_that_moves_too_early(monkeypatch: pytest.
 
 @both_directions
 def test_a_blocked_port_stops_the_switch_before_traffic_moves(wanted: str) -> None:
-    site = Site(OTHER[wanted])
-    result = site.stop_at_probe(wanted)
+    site, result = blocked(wanted), _blocked(wanted)[1]
     assert result.code and f"allow UDP {BY_ENCRYPTION[wanted].ipv4.port} between all Nodes" in result.out
     assert site.backend == BY_ENCRYPTION[OTHER[wanted]]
     assert "switch of networking.encryption" in site.centre.run("status", on="a-cp-1").text
@@ -117,16 +142,14 @@ def test_a_blocked_port_stops_the_switch_before_traffic_moves(wanted: str) -> No
 
 
 def test_a_blocked_switch_can_be_abandoned() -> None:
-    site = Site()
-    site.stop_at_probe("wireguard")
+    site = blocked("wireguard")
     site.up(networking={"encryption": None}).require_success()
     assert site.backend == VXLAN
 
 
 @both_directions
 def test_a_node_that_rebooted_during_the_switch_is_reconnected(wanted: str) -> None:
-    site = Site()
-    site.stop_at_probe("wireguard")
+    site = blocked("wireguard")
     site.worker.blocked_ports.clear()
     site.worker.power_off()
     site.worker.power_on()
@@ -137,8 +160,7 @@ def test_a_node_that_rebooted_during_the_switch_is_reconnected(wanted: str) -> N
 
 
 def test_a_reset_during_the_switch_removes_the_temporary_rules() -> None:
-    site = Site()
-    site.stop_at_probe("wireguard")
+    site = blocked("wireguard")
     assert site.worker.rule_table
     site.centre.run("reset --yes", on="a-w-1").require_success()
     assert not site.worker.rule_table and backend_switch.NFT_TABLE not in site.worker.nft
@@ -175,6 +197,7 @@ def test_ipv6_cannot_be_added_in_the_same_run() -> None:
     assert "without the IPv6 ranges first" in result.out and not result.changes
 
 
+@pytest.mark.long
 def test_a_new_machine_joins_after_the_switch() -> None:
     site = Site()
     (new,) = site.estate.spares(1)
@@ -195,17 +218,14 @@ def test_an_adoption_neither_includes_a_switch_nor_is_undone_after_one() -> None
 
 @both_directions
 def test_a_restore_gives_surviving_workers_the_backend_of_the_backup(wanted: str) -> None:
-    site = Site(wanted)
-    site.back_up()
-    site.up(OTHER[wanted]).require_success()
+    site = switched(OTHER[wanted], "small")[0].fork()
     site.restore()
     assert site.backend == BY_ENCRYPTION[wanted]
 
 
 @pytest.mark.long
 def test_a_backup_from_during_the_switch_is_restored_and_finished() -> None:
-    site = Site()
-    site.stop_at_probe("wireguard")
+    site = blocked("wireguard")
     site.worker.blocked_ports.clear()
     site.back_up()
     assert "cut off until `kubeboot up` finishes the switch" in site.restore().text

@@ -7,7 +7,8 @@ import pytest
 from kubeboot.config.derived import AUTHENTICATION_CONFIG
 from kubeboot.steps.restarts import API_SERVER
 from tests.config.test_oidc import ISSUER, URL
-from tests.fakes.datacentre.centre import PASSPHRASE, Result
+from tests.fakes.datacentre.centre import Result
+from tests.model import lifecycle
 from tests.model.commands import CONTROL_PLANE
 from tests.model.script import Script
 
@@ -29,23 +30,17 @@ def trusting(script: Script) -> list[str]:
 
 
 def test_issuers_survive_a_restore_an_upgrade_and_a_join_until_they_are_removed() -> None:
-    script = Script("small")
-    assert "OIDCIssuer" in change(script, "up", oidc=[ISSUER]).require_success().text
-    script.fleet(f"backup create oidc.backup {PASSPHRASE}").require_success()
-    machines = script.cluster.members
-    script.estate.install("a-cp-1")
-    script.fleet(f"restore oidc.backup {PASSPHRASE}", machines).require_success()
-    assert trusting(script) == ["a-cp-1"]
-    script.fleet("upgrade apply 1.37").require_success()
-    assert trusting(script) == ["a-cp-1"]
-    script.fleet(
-        "up", script.cluster.members | {script.estate.install("new"): CONTROL_PLANE}
-    ).require_success()
-    assert trusting(script) == ["a-cp-1", "new"]
+    stages = lifecycle.stages()
+    assert "OIDCIssuer" in stages.issuer_added.text
+    assert trusting(stages.restored) == ["a-cp-1"]
+    assert trusting(stages.upgraded) == ["a-cp-1"]
+    assert trusting(stages.extended) == ["a-cp-1", "new-cp"]
+    script = stages.extended.fork()
     change(script, "up", oidc=None).require_success()
     assert trusting(script) == []
 
 
+@pytest.mark.long
 def test_stored_flags_are_replaced_by_the_field_in_one_run() -> None:
     script = Script("small")
     flags = [{"name": "oidc-issuer-url", "value": URL}, {"name": "oidc-client-id", "value": "kubernetes"}]
@@ -56,6 +51,7 @@ def test_stored_flags_are_replaced_by_the_field_in_one_run() -> None:
     assert trusting(script) == ["a-cp-1"]
 
 
+@pytest.mark.long
 def test_an_adoption_adds_issuers_and_its_rollback_removes_them() -> None:
     script = Script("kubeadm")
     change(script, "adopt", oidc=[ISSUER]).require_success()
