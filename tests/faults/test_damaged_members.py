@@ -124,7 +124,7 @@ def require_catching_up(cluster: Cluster, saved: Machine) -> None:
 @pytest.mark.parametrize(
     ("machines", "name", "upgrades"),
     [
-        (STACKED, "cp-3", False),
+        long(STACKED, "cp-3", False),
         long(STACKED, "cp-2", True),
         long(STACKED, "cp-3", True),
         long(DEDICATED, "e-2", True),

@@ -115,11 +115,11 @@ def test_a_control_plane_that_responds_late_is_compared_too(monkeypatch: pytest.
 
 
 DAMAGE = [
-    (THREE, "cp-1", "cut", "sa.key"),
     (THREE, "cp-1 cp-2", "pair", "encryption"),
     (THREE, "cp-1 cp-2", "pair", "ca"),
     (ONE, "cp-1", "other", "ca.crt"),
     *all_long(
+        (THREE, "cp-1", "cut", "sa.key"),
         *((THREE, "cp-1", kind, file) for kind in ("garbage", "other") for file in FILES),
         *((THREE, "cp-1 cp-2", "cut", file) for file in FILES),
         *((THREE, "cp-1 cp-2", "pair", subject) for subject in ("etcd-ca", "front-proxy-ca")),
@@ -225,6 +225,7 @@ def test_secrets_that_were_written_with_a_wrong_key_stay_readable() -> None:
     require_healthy(cluster, keys_of(cluster))
 
 
+@pytest.mark.long
 def test_a_cluster_of_the_last_release_is_repaired() -> None:
     cluster = revived(V1_4)
     name = next(each for each in cluster.names if cluster[each].stat(f"{PKI}/sa.pub"))
@@ -287,8 +288,9 @@ def count_changes(shape: str, subject: str) -> int:
     return len(created(shape).run(f"certs rotate-ca {subject} --yes").require_success().changes)
 
 
-@pytest.mark.parametrize("shape", [ONE, long(THREE)])
-@pytest.mark.parametrize("part", [0, *map(long, range(1, 12))])
+@pytest.mark.long
+@pytest.mark.parametrize("shape", [ONE, THREE])
+@pytest.mark.parametrize("part", range(12))
 def test_a_killed_rotation_of_the_front_proxy_ca_is_resumed_after_up(shape: str, part: int) -> None:
     line = "certs rotate-ca front-proxy-ca --yes"
     for point in range(1 + part, count_changes(shape, "front-proxy-ca"), 12):

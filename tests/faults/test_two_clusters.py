@@ -103,7 +103,8 @@ def test_either_cluster_can_be_kept(origin: str, command: str, names: str) -> No
     keep(cluster, report.last["hint"], names)
 
 
-@pytest.mark.parametrize("names", ["cp-1", long("cp-2")])
+@pytest.mark.long
+@pytest.mark.parametrize("names", ["cp-1", "cp-2"])
 def test_either_of_two_recoveries_can_be_kept(names: str) -> None:
     cluster = created(STACKED)
     repair(cluster, "cp-1", "recover", ("cp-2", "cp-3"))
