@@ -33,6 +33,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=2, debian=("book
 
 Snapshots = dict[str, dict[str, str]]
 FROM_CLIENT = (*KUBECTL, "exec", "client", "--", *FETCH)
+PANIC = ("/proc/sys/kernel/panic", "/proc/sys/kernel/panic_on_oops")
 FAIL_RENEWAL = r"""
 unit=kubeboot-certificates.service
 systemctl stop $unit
@@ -49,6 +50,12 @@ test -e /run/kubeboot-certificates.prom.new
 @pytest.fixture(scope="module")
 def workers(lab: Lab) -> tuple[Machine, ...]:
     return lab["worker-1"], lab["worker-2"]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def panic() -> list[str]:
+    """Return the test host's settings before the first stage."""
+    return [Path(path).read_text() for path in PANIC]
 
 
 @pytest.fixture(scope="module")
@@ -79,6 +86,11 @@ def test_init_creates_a_control_plane_on_the_cluster_network_and_prints_a_short_
     [node] = items(cp, "nodes")
     addresses = {each["type"]: each["address"] for each in node["status"]["addresses"]}
     assert (node["metadata"]["name"], addresses["InternalIP"]) == ("cp-1", cp.address)
+
+
+def test_the_kubelet_does_not_make_the_test_host_reboot_after_an_oops(cp: Machine, panic: list[str]) -> None:
+    assert cp.run("cat", *PANIC).out.split() == ["10", "1"]
+    assert [Path(path).read_text() for path in PANIC] == panic
 
 
 def test_an_invalid_join_reports_the_reason_and_leaves_nothing_behind(
