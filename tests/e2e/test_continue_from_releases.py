@@ -80,6 +80,8 @@ DEFAULTS = (
 SINCE_14 = (
     "/etc/kubernetes/kubeboot-config.yaml",
     "/etc/cni/net.d/10-flannel.conflist",
+    "*/kubeboot/approver-*",
+    "*/kubeboot-approver.service",
     "*/kubeboot/etcd-data",
     "*/kubeboot/etcd-snapshot",
     "*/kubeboot/restore-packet-rules",
@@ -88,7 +90,6 @@ SINCE_14 = (
 """The files that have changed since version 1.4."""
 SINCE_13 = (
     *SINCE_14,
-    "*/kubeboot/approver-*",
     "*/kubeboot/etcd-defrag",
     "*/kubeboot/renew-certificates",
     "*/kubeboot/restrict-ports",
