@@ -4,6 +4,7 @@
 #   paths    prefixes of the source paths whose change makes `tests/run --changed` run the journey
 #   core     whether `tests/run --core` runs it; together, these take at most four hours
 #   default  whether plain `tests/run` runs it; `--changed` runs these for a source path that is not listed
+adopt_and_restore: {minutes: 4, core: true, paths: [kubeboot/operations/adopt/, kubeboot/operations/backup/]}
 adopt_customized: {minutes: 8, paths: [kubeboot/operations/adopt/, kubeboot/operations/upgrade/kept_containerd.py, kubeboot/components/runtime/kept_containerd/]}
 adopt_ha: {minutes: 34, core: true, paths: [kubeboot/operations/adopt/stages.py, kubeboot/operations/adopt/plans.py, kubeboot/plans/pause.py]}
 adopt_kubespray: {minutes: 7, paths: [kubeboot/operations/adopt/installers/]}
@@ -26,7 +27,7 @@ follow_manual: {minutes: 35, paths: [docs/quick-start.md, docs/add-machines.md, 
 init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/operations/setup/, kubeboot/cluster/setup/, kubeboot/operations/remove/, kubeboot/operations/support/, kubeboot/steps/, .ci/package, kubeboot/plans/new_machine.py, kubeboot/components/control_plane/controller_certificates.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
 keep_applications: {minutes: 25, paths: [kubeboot/cluster/workloads/, kubeboot/components/workloads/, kubeboot/components/node/volumes.py, kubeboot/fleet/runs/disruptions.py, kubeboot/preflight/replacements.py]}
 keep_site_in_git: {minutes: 16, core: true, paths: [docs/git.md, kubeboot/components/node/pool_, kubeboot/steps/pool_files.py, kubeboot/config/pools.py, kubeboot/config/complete.py, kubeboot/config/workstation_paths.py, kubeboot/operations/up/reviewed_plan.py, kubeboot/operations/up/version_change.py]}
-lifecycle: {minutes: 8, core: true, default: true, paths: [kubeboot/fleet/, kubeboot/cluster/, kubeboot/operations/backup/, kubeboot/operations/os/, kubeboot/operations/up/, kubeboot/operations/upgrade/, kubeboot/components/control_plane/controller_certificates.py]}
+lifecycle: {minutes: 4, core: true, default: true, paths: [kubeboot/fleet/, kubeboot/cluster/, kubeboot/operations/backup/, kubeboot/operations/up/, kubeboot/operations/upgrade/, kubeboot/components/control_plane/controller_certificates.py]}
 make_release: {minutes: 2, core: true, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
 manage_fleet: {minutes: 5, core: true, default: true, paths: [kubeboot/cli/cluster_, kubeboot/operations/up/, kubeboot/operations/remove/, kubeboot/operations/remote/, kubeboot/operations/kubeconfig/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/, kubeboot/base/read_only.py, kubeboot/base/retries.py, kubeboot/plans/new_machine.py]}
 manage_packages: {minutes: 5, paths: [kubeboot/host/package_managers/, kubeboot/host/os_updates.py, kubeboot/host/packages.py, kubeboot/host/distributions.py, kubeboot/steps/packages.py]}
