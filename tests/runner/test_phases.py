@@ -102,7 +102,8 @@ def test_a_change_selects_the_journeys_that_cover_it() -> None:
     assert covering("kubeboot/components/control_plane/availability.py") == DEFAULT
     assert "tests/e2e/test_restore_backup.py" in covering("kubeboot/operations/backup/plans/reconnection.py")
     assert covering(LIFECYCLE) == [LIFECYCLE]
-    assert covering("tests/e2e/support/outside_client.py") == ["tests/e2e/test_encrypt_traffic.py", LIFECYCLE]
+    users = ["tests/e2e/test_adopt_and_restore.py", "tests/e2e/test_encrypt_traffic.py", LIFECYCLE]
+    assert covering("tests/e2e/support/outside_client.py") == users
     assert {LIFECYCLE} < set(covering("kubeboot/operations/upgrade/new.py")) < set(ALL)
 
 
