@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 
 from tests.fakes.datacentre import disks
 from tests.fakes.datacentre.centre import KILLED
-from tests.fakes.datacentre.clusters import NEW, SMALL, Cluster, by_kubeadm, created
+from tests.fakes.datacentre.clusters import NEW, Cluster, created
 from tests.fakes.datacentre.etcd import DATABASE, LOG
 from tests.fakes.datacentre.machine import Machine
 
@@ -176,18 +176,6 @@ def _saved(shape: str) -> tuple[Cluster, dict[str, Machine]]:
 def first_disk(shape: str, name: str) -> Machine:
     """Return a member's disk from before any history."""
     return _saved(shape)[1][name]
-
-
-@functools.cache
-def _adopted() -> Cluster:
-    cluster = by_kubeadm(SMALL)
-    cluster.run("adopt --yes").require_success()
-    return cluster
-
-
-def adopted() -> Cluster:
-    """Return a small cluster that kubeadm has created, and kubeboot has adopted."""
-    return _adopted().fork()
 
 
 @functools.cache

@@ -12,7 +12,8 @@ from tests.fakes.datacentre.clusters import SMALL, Cluster, at, created, kill
 from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.datacentre.machine import Machine
-from tests.faults.damage import STACKED, adopted
+from tests.faults.damage import STACKED
+from tests.fleet.operations import ADOPT, after
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -73,7 +74,7 @@ def test_the_only_member_waits_for_its_log_until_a_snapshot_is_restored(log_dir:
 
 
 def test_an_adopted_member_waits_for_its_log() -> None:
-    cluster = adopted()
+    cluster = after(SMALL, ADOPT).cluster
     assert not boots_with_etcd(cluster["cp-1"], lost=DEFAULT)
 
 

@@ -13,6 +13,7 @@ from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.datacentre.machine import Machine
 from tests.faults import damage
 from tests.faults.damage import COLD, DATA, STACKED, History, make_cold
+from tests.fleet.operations import ADOPT, after
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -239,7 +240,7 @@ def test_what_another_run_has_stopped_is_not_repaired() -> None:
 
 
 def test_an_adopted_control_plane_without_data_or_history_is_not_new() -> None:
-    cluster = damage.adopted()
+    cluster = after(SMALL, ADOPT).cluster
     cold(cluster, "cp-1")
     for path in ("/var/lib/etcd", journal.STATE_DIR, data.DIRECTORY):
         cluster["cp-1"].remove_tree(path)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 import graphlib
 import itertools
 import json
@@ -59,8 +58,7 @@ def _equal_journals_are_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def _equal_entries_are_decoded_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The journals of one run differ only in their last lines."""
-    monkeypatch.setattr(journal, "_load", functools.cache(journal._load))
+    """The journals of one run differ only in their last lines. tests/fakes/caches.py shares equal entries."""
     monkeypatch.setattr(journal, "_is_well_formed", cached_by_identity(journal._is_well_formed))
     monkeypatch.setattr(engine_undo, "decode", cached_by_identity(engine_undo.decode))
 

@@ -20,7 +20,6 @@ KEYS = ("ca.key", "etcd/ca.key", "front-proxy-ca.key")
 REMOVALS = [("reset --yes", "cp-1"), ("node remove cp-1", "cp-2")]
 ENDPOINT = "api.example.org"
 shared = functools.cache(created)
-uninformed = functools.cache(with_uninformed_worker)
 
 
 def without(machines: str, on: str, *files: str) -> DataCentre:
@@ -67,7 +66,7 @@ def test_the_cluster_and_its_endpoint_are_named(line: str, on: str) -> None:
 def test_workers_get_the_time_to_find_a_new_control_plane(
     line: str, on: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    centre = uninformed().fork()
+    centre = with_uninformed_worker()
     start = centre.now
 
     def joined_at_start(*_: object) -> float:
