@@ -1,4 +1,4 @@
-"""Adopt a kubeadm cluster, and restore it on a machine that has never had kubeadm. No request may fail."""
+"""Adopt a kubeadm cluster, reboot it, and restore it on a machine without kubeadm. No request may fail."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import pytest
 from tests.e2e.support import adoption, kubeadm_cluster, small_site
 from tests.e2e.support.harness import Lab, Machine
 from tests.e2e.support.kube import kubectl, versions
+from tests.e2e.support.power import count_reboots, start_after_reboots
 from tests.e2e.support.small_site import MAX_PODS, OWN_FLAG, Site
 from tests.e2e.support.upgrading import OLD
 from tests.e2e.support.verifying import WITHOUT_POLICIES
@@ -41,6 +42,16 @@ def test_adopt_restarts_no_workload(lab: Lab, cp: Machine, site: Site) -> None:
     kubeboot(lab, "adopt", inventory=site.hosts)
     assert (adoption.started(cp), cp.run("cat", CA).out) == (pods, ca)
     assert set(versions(lab).values()) == {OLD}
+    site.check(cp)
+
+
+def test_os_reboot_restarts_each_machine_once(lab: Lab, cp: Machine, site: Site) -> None:
+    start_after_reboots(lab)
+    worker = lab["worker-1"]
+    site.client.nodes = (worker, cp)
+    kubeboot(lab, "os", "reboot", inventory=site.hosts)
+    site.client.nodes = (worker,)
+    assert count_reboots(lab, "cp-1", "worker-1") == [1, 1]
     site.check(cp)
 
 
