@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from typing import Any
 from unittest import mock
 
@@ -11,6 +10,7 @@ import pytest
 from kubeboot.artifacts import releases
 from tests.artifacts.test_recorded import with_versions
 from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 pytestmark = pytest.mark.slow
@@ -20,7 +20,7 @@ HIGHER = {"cni-flannel": "v1.10.0-flannel1", "addon-headlamp-server": "v0.46.0"}
 """The pins of commits 874e1e2c and a4b2c445."""
 
 
-@functools.cache
+@built_once
 def _earlier() -> DataCentre:
     centre, find = DataCentre(), releases.find_release
     config = centre.config(MACHINES, kubernetesVersion="v1.37.1", addons={"headlamp": {}})
@@ -57,7 +57,7 @@ def run(centre: DataCentre, line: str) -> None:
     ],
 )
 def test_the_higher_versions_stay(lines: str) -> None:
-    centre = _earlier().fork()
+    centre = _earlier()
     for line in lines.split("; "):
         run(centre, line)
         assert dashboard_version(centre) == "v0.46.0", line
@@ -67,7 +67,7 @@ def test_the_higher_versions_stay(lines: str) -> None:
 
 
 def test_a_repair_of_the_dashboard_keeps_its_version() -> None:
-    centre = _earlier().fork()
+    centre = _earlier()
     live = dashboard(centre)
     centre.cluster_of("cp-1").put("deployments", {**live, "spec": {**live["spec"], "replicas": 0}})
     run(centre, "addon enable headlamp")
@@ -75,7 +75,7 @@ def test_a_repair_of_the_dashboard_keeps_its_version() -> None:
 
 
 def test_a_damaged_plugin_and_a_new_dashboard_get_the_pinned_versions() -> None:
-    centre = _earlier().fork()
+    centre = _earlier()
     centre["cp-1"].write(PLUGIN, b"damaged", 0o755)
     for line in ("init", "addon disable headlamp", "addon enable headlamp"):
         run(centre, line)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 import io
 import itertools
 import json
@@ -14,6 +13,7 @@ import pytest
 
 from kubeboot.base import yaml_text
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.copies import built_once
 from tests.hints.mentions import FLAGS
 from tests.variants import long
 
@@ -72,7 +72,7 @@ SOURCES = [
 ]
 
 
-@functools.cache
+@built_once
 def _two_clusters() -> DataCentre:
     centre = DataCentre()
     assert [centre[f"{name}-cp-1"].address for name in ADDRESSES] == list(ADDRESSES.values())
@@ -93,7 +93,7 @@ def _two_clusters() -> DataCentre:
 def centre(monkeypatch: pytest.MonkeyPatch) -> DataCentre:
     """Return both clusters. The current context of ~/.kube/config is `test`."""
     monkeypatch.setattr("kubeboot.cli.commands.ssh._binary", lambda ctx, stream: io.BytesIO())
-    return _two_clusters().fork()
+    return _two_clusters()
 
 
 def sources_of(command: str) -> list[Source]:

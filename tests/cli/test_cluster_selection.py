@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import tarfile
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from kubeboot.host.model import Listener
 from kubeboot.inventory import ansible
 from kubeboot.inventory.model import Inventory, Machine
 from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.copies import built_once
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -22,7 +22,7 @@ MACHINES = ["cp-1", "cp-2", "w-1"]
 WAYS = ("--kubeconfig shop.conf", "--config shop.yaml", "--from cp-1", "--context shop")
 
 
-@functools.cache
+@built_once
 def _two_clusters() -> DataCentre:
     centre = DataCentre()
     for name, machines in (("shop", " ".join(MACHINES)), ("other", "b-cp-1 b-e-1 b-lb-1")):
@@ -37,7 +37,7 @@ def _two_clusters() -> DataCentre:
 
 @pytest.fixture
 def centre() -> DataCentre:
-    return _two_clusters().fork()
+    return _two_clusters()
 
 
 @pytest.mark.parametrize("line", ["status", "doctor", "token list", "addon enable local-path", "open logs"])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 import shlex
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -26,6 +25,7 @@ from tests.cli.test_effects import VARIABLE
 from tests.fakes import charts, downloads, registry, sshd, tls
 from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.internet import Internet, a_release
 from tests.host.ssh.test_interactive import configure
 from tests.variants import long
@@ -201,7 +201,7 @@ def read_tree(directory: str | Path) -> dict[Path, object]:
     return {path: path.is_file() and path.read_bytes() for path in paths}
 
 
-@functools.cache
+@built_once
 def prepared(lines: tuple[str, ...]) -> DataCentre:
     if not lines:
         centre = DataCentre()
@@ -209,7 +209,7 @@ def prepared(lines: tuple[str, ...]) -> DataCentre:
             file = centre.config(machines, clusterName="shop", kubernetesVersion="1.36")
             centre.write(name, Path(centre.directory, file).read_text())
         return centre
-    centre = prepared(lines[:-1]).fork()
+    centre = prepared(lines[:-1])
     machine, _, line = lines[-1].rpartition("$ ")
     if line == "poweroff":
         centre[machine].power_off()
@@ -223,7 +223,7 @@ def prepared(lines: tuple[str, ...]) -> DataCentre:
 
 
 def check_in_data_centre(case: Case, changes: list[object], previews: Iterable[str] = PREVIEWS) -> None:
-    centre, machine = prepared(case.before).fork(), case.line.rpartition("$ ")[0] or "workstation"
+    centre, machine = prepared(case.before), case.line.rpartition("$ ")[0] or "workstation"
 
     def run(*words: str, **options: Any) -> Any:
         result = centre.run(shlex.join(words), on=machine, **options)
@@ -327,7 +327,7 @@ def test_importing_a_chart(here: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_a_dry_run_is_refused_like_the_real_command(line: str) -> None:
-    centre = prepared(WITH_TOKEN).fork()
+    centre = prepared(WITH_TOKEN)
     dry, real = (centre.run(line, on="cp-1", env=env) for env in (VARIABLE, {}))
     assert dry.code == real.code != 0
     assert dry.err.partition("error:")[2] == real.err.partition("error:")[2]
@@ -337,7 +337,7 @@ def test_a_dry_run_is_refused_like_the_real_command(line: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name, effect in EFFECTS.items() if effect is Effect.NOTHING])
 def test_a_command_that_is_declared_to_change_nothing_changes_nothing(name: str) -> None:
-    centre = prepared((*BACKUP, "cp-1$ etcd snapshot save etcd.db")).fork()
+    centre = prepared((*BACKUP, "cp-1$ etcd snapshot save etcd.db"))
     before = read_tree(centre.directory)
     result = centre.run(f"{name} {READ_ARGUMENTS.get(name, '')}", on="cp-1", env=VARIABLE)
     assert result.code != errors.UsageProblem.exit_code, result.text
@@ -347,7 +347,7 @@ def test_a_command_that_is_declared_to_change_nothing_changes_nothing(name: str)
 @pytest.mark.sim
 @pytest.mark.slow
 def test_the_preview_of_a_rotation_ends_where_the_rotation_would() -> None:
-    result = prepared(UP).fork().run("certs rotate-ca sa --config small --until trust --dry-run -o json")
+    result = prepared(UP).run("certs rotate-ca sa --config small --until trust --dry-run -o json")
     assert [each["stage"] for each in result.events[-1]["stages"]] == ["create", "trust"]
 
 
@@ -355,5 +355,5 @@ def test_the_preview_of_a_rotation_ends_where_the_rotation_would() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("line", ["etcd recover", "etcd snapshot restore etcd.db"])
 def test_a_confirmation_names_the_cluster(line: str) -> None:
-    assert "cluster shop (192.0.2.11:8443)" in prepared(UP).fork().run(line, on="cp-1").err
-    assert "its etcd cluster (192.0.2." in prepared(ETCD).fork().run(line, on="e-1").err
+    assert "cluster shop (192.0.2.11:8443)" in prepared(UP).run(line, on="cp-1").err
+    assert "its etcd cluster (192.0.2." in prepared(ETCD).run(line, on="e-1").err

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import re
 from collections.abc import Iterator, Sequence
 
@@ -24,6 +23,7 @@ from kubeboot.engine.events import (
 )
 from kubeboot.preflight.model import Finding
 from tests.fakes.datacentre.clusters import NEW, OLD, Cluster, with_hostnames
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.large import LargeCentre
 from tests.variants import long
 
@@ -136,7 +136,7 @@ def test_findings_that_are_alike_are_merged(size: int, scheme: str) -> None:
     assert text == whole if size <= 20 else len(text.splitlines()) == 6 and f"likewise: {names[1]}, " in text
 
 
-@functools.cache
+@built_once
 def fleet() -> Cluster:
     cluster = Cluster(with_hostnames(LargeCentre(), FLEET), FLEET)
     cluster.run("up", {"kubernetesVersion": OLD}).require_success()
@@ -156,7 +156,7 @@ def fleet() -> Cluster:
     ],
 )
 def test_only_verbose_text_and_json_name_every_machine(line: str) -> None:
-    cluster = fleet().fork()
+    cluster = fleet()
     command = f"{line} --config {cluster.centre.config(FLEET)}"
     brief, verbose, data = (cluster.centre.run(command + flag).text for flag in ("", " -v", " -o json"))
     assert len(re.findall(r"\bw-\d+\b", brief)) < 20 and "-v lists all" in brief
@@ -166,7 +166,7 @@ def test_only_verbose_text_and_json_name_every_machine(line: str) -> None:
 
 @pytest.mark.slow
 def test_status_details_the_node_that_is_down() -> None:
-    cluster = fleet().fork()
+    cluster = fleet()
     cluster["w-17"].power_off()
     cluster.centre.wait(120)
     text = cluster.centre.run(f"status --config {cluster.centre.config(FLEET)}").text
@@ -176,6 +176,6 @@ def test_status_details_the_node_that_is_down() -> None:
 
 @pytest.mark.slow
 def test_verify_names_every_node_with_verbose() -> None:
-    cluster = fleet().fork()
+    cluster = fleet()
     text = cluster.centre.run(f"verify -v --config {cluster.centre.config(FLEET)}").require_success().text
     assert {*FLEET.split()} <= {*re.findall(r"\w+-\d+", text)}

@@ -65,7 +65,7 @@ def test_a_local_host_is_refused(tmp_path: Path) -> None:
 
 
 def test_support_needs_a_cluster() -> None:
-    ran = prepared(()).fork().run("support")
+    ran = prepared(()).run("support")
     assert ran.code == 2 and "--config FILE" in ran.err
 
 
@@ -77,7 +77,7 @@ def test_the_architecture_has_no_default(name: str) -> None:
 
 @pytest.mark.slow
 def test_a_cluster_is_managed_from_creation_to_removal() -> None:
-    centre = prepared(()).fork()
+    centre = prepared(())
     for line in (
         *UP,
         "kubeconfig --merge --config small",

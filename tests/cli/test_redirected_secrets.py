@@ -58,7 +58,7 @@ def test_a_file_that_stays_readable_is_refused(tmp_path: Path) -> None:
     ],
 )
 def test_no_secret_is_created_or_printed_before_the_file_is_private(line: str) -> None:
-    centre = clusters.created("cp-1").fork().centre
+    centre = clusters.created("cp-1").centre
     with mock.patch.object(Stream, "make_private", side_effect=PermissionError(errno.EPERM, "No")):
         result = centre.run(line, on="cp-1")
     assert result.code == 1 and "KB_OUTPUT" in result.err

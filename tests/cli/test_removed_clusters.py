@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import os
 import re
 import shutil
@@ -13,6 +12,7 @@ import pytest
 from kubeboot.base import yaml_text
 from tests.cli.saved_clusters import SINGLE, WITH_WORKER, created, removed
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -147,7 +147,7 @@ def test_it_is_forgotten_when_init_makes_a_successor_on_the_workstation() -> Non
     assert_loss_is_not_hidden(centre)
 
 
-@functools.cache
+@built_once
 def _replaced_by_a_colleague() -> DataCentre:
     centre = replaced(WITH_WORKER)
     centre.run(f"up --new-cluster {FILE}", env=elsewhere(centre)).require_success()
@@ -170,7 +170,7 @@ def _replaced_by_a_colleague() -> DataCentre:
     ],
 )
 def test_it_is_forgotten_when_any_command_sees_a_successor(line: str, on: str) -> None:
-    centre = _replaced_by_a_colleague().fork()
+    centre = _replaced_by_a_colleague()
     assert list(Path(centre.directory, RECORDS).iterdir())
     centre.run(line.format(inventory=centre.inventory("cp-1 w-1")), on=on)
     assert_loss_is_not_hidden(centre)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import itertools
 import json
 import os
@@ -25,6 +24,7 @@ from tests.cli.support import run
 from tests.fakes import schema_paths
 from tests.fakes.datacentre import earlier
 from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.copies import built_once
 
 
 def with_ssh(**ssh: object) -> dict[str, Any]:
@@ -188,7 +188,7 @@ def test_the_file_in_etc_is_checked(tmp_path: Path) -> None:
     assert "(artifacts.imageRepository)" in run("config", "print", default_file=path).err
 
 
-@functools.cache
+@built_once
 def _saved() -> DataCentre:
     centre = DataCentre()
     centre.run(
@@ -199,7 +199,7 @@ def _saved() -> DataCentre:
 
 @pytest.mark.parametrize("line", ["plan", "up --dry-run --control-plane {address}"])
 def test_the_file_in_the_directory_is_checked_unless_it_is_named(line: str) -> None:
-    centre = _saved().fork()
+    centre = _saved()
     path, line = Path(centre.directory, "cluster.yaml"), line.format(address=centre["cp-1"].address)
     path.chmod(0o666)
     centre.run(line).require_success()

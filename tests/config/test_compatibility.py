@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import re
 from typing import Any
 from unittest import mock
@@ -19,6 +18,7 @@ from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fakes.datacentre.clusters import DEDICATED, NEW, OLD, SINGLE, SMALL, Cluster, by_kubeadm, created
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.typed import read
 from tests.variants import long
 
@@ -55,7 +55,7 @@ def stored(cluster: Cluster) -> str:
     return str(cluster.store.get("configmaps", "kube-system/kubeboot-config")["data"])
 
 
-@functools.cache
+@built_once
 def _earlier() -> Cluster:
     """Return a cluster whose stored configuration lacks the settings, like one of kubeboot 1.2."""
     usual = new_cluster.with_defaults
@@ -93,7 +93,7 @@ def test_the_hardened_profile_is_strict_about_tokens_and_anonymous_requests() ->
 
 @simulated
 def test_an_existing_cluster_does_not_change() -> None:
-    cluster = _earlier().fork()
+    cluster = _earlier()
     assert not cluster.run("up").require_success().disruptions
     assert not cluster.run_on("cp-1", "init").require_success().disruptions
     cluster.only("cp-1 cp-2 w-1 w-2").run("up").require_success()
@@ -104,7 +104,7 @@ def test_an_existing_cluster_does_not_change() -> None:
 @simulated
 @pytest.mark.parametrize("line", [long(f"upgrade apply {NEW}"), "certs rotate-ca sa"])
 def test_maintenance_does_not_change_an_existing_cluster(line: str) -> None:
-    cluster = _earlier().fork()
+    cluster = _earlier()
     cluster.run(line).require_success()
     assert behaviour(cluster) == set()
 
@@ -112,7 +112,7 @@ def test_maintenance_does_not_change_an_existing_cluster(line: str) -> None:
 @simulated
 @pytest.mark.parametrize("is_new", [False, long(True)])
 def test_a_restored_cluster_is_as_it_was(is_new: bool) -> None:
-    cluster = created(SMALL) if is_new else _earlier().fork()
+    cluster = created(SMALL) if is_new else _earlier()
     cluster.run(f"backup create prod.backup {PASSPHRASE}").require_success()
     for name in cluster.names:
         cluster[name].power_off()
@@ -129,7 +129,7 @@ def test_an_adopted_cluster_gets_none_of_the_settings() -> None:
 
 @simulated
 def test_an_existing_cluster_opts_in_and_keeps_its_key_until_a_rotation() -> None:
-    cluster = _earlier().fork()
+    cluster = _earlier()
     cluster.run("up", SETTINGS).require_success()
     assert behaviour(cluster) == EVERYTHING - {"RSA"}
     cluster.run("certs rotate-ca sa").require_success()
@@ -139,7 +139,7 @@ def test_an_existing_cluster_opts_in_and_keeps_its_key_until_a_rotation() -> Non
 @simulated
 @pytest.mark.parametrize("is_new", [False, True])
 def test_the_settings_are_recognised_without_the_stored_configuration(is_new: bool) -> None:
-    plane = (created(SMALL) if is_new else _earlier().fork())["cp-1"]
+    plane = (created(SMALL) if is_new else _earlier())["cp-1"]
     del plane.files[cluster_description.PATH]
     spec = existing_settings.read_local_spec(plane)
     assert spec and spec.profile == "default"

@@ -29,6 +29,17 @@ def _writer(write: Callable[[Any], str]) -> Callable[[Any], str]:
     return lambda data: written(pickle.dumps(data))
 
 
+def cached_by_identity(function: Callable[[Any], object]) -> Callable[[Any], object]:
+    known: dict[int, tuple[object, object]] = {}
+
+    def cached(argument: object) -> object:
+        if id(argument) not in known:
+            known[id(argument)] = argument, function(argument)  # The reference prevents a reuse of the id.
+        return known[id(argument)][1]
+
+    return cached
+
+
 _CACHED = (
     (yaml_text, "load", _parser),
     (yaml_text, "load_all", _parser),

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import functools
-
 import pytest
 
 from kubeboot.components.etcd import data, local_member
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fakes.datacentre.clusters import SMALL, Cluster, at, created, kill
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.earlier import V1_4, revived
 from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.datacentre.machine import Machine
@@ -26,12 +25,8 @@ WAL_DIR = {
 }
 
 
+@built_once
 def with_separate_log(machines: str) -> Cluster:
-    return _with_separate_log(machines).fork()
-
-
-@functools.cache
-def _with_separate_log(machines: str) -> Cluster:
     cluster = Cluster(DataCentre(), machines)
     for name in cluster.names:
         cluster[name].mkdir("/srv/fast")

@@ -7,7 +7,6 @@ its inventory name. The prepared clusters of the data centre differ only in thei
 from __future__ import annotations
 
 import dataclasses
-import functools
 import json
 from collections.abc import Mapping
 from pathlib import Path
@@ -21,6 +20,7 @@ from kubeboot.operations.os.os_update_steps import AddressReleased
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
 from tests.fakes.datacentre.clusters import OLD, SMALL, Cluster
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.store import name_of
 from tests.fakes.host import FakeHost
 from tests.faults.scenes import SCENES
@@ -48,16 +48,12 @@ class Renaming(DataCentre):
         return f"{super().config({}, **settings)} -i {path.name}"
 
 
-@functools.cache
-def _created(machines: str) -> Cluster:
+@built_once
+def created(machines: str) -> Cluster:
     cluster = Cluster(Renaming(has_ipv6=True), machines)
     cluster.run("up", {"kubernetesVersion": OLD}).require_success()
     cluster.centre.run_timers()
     return cluster
-
-
-def created(machines: str) -> Cluster:
-    return _created(machines).fork()
 
 
 @pytest.mark.parametrize(

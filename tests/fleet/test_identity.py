@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from unittest import mock
 
 import pytest
@@ -11,6 +10,7 @@ from kubeboot.cli import prompt
 from kubeboot.components.cluster import identity
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.earlier import forget_identities
 from tests.variants import long
 
@@ -21,7 +21,7 @@ FLEET = "kube-system/kubeboot-fleet"
 SHOP, DEDICATED = "cp-1 w-1", "cp-1 e-1 lb-1 w-1"
 
 
-@functools.cache
+@built_once
 def _created(machines: str, neighbours: str) -> DataCentre:
     centre = clusters.created(machines).centre
     if neighbours:
@@ -31,7 +31,7 @@ def _created(machines: str, neighbours: str) -> DataCentre:
 
 def created(machines: str, neighbours: str = "", *, has_ids: bool = True) -> DataCentre:
     """Return a cluster, and beside it a second one on the neighbours."""
-    centre = _created(machines, neighbours).fork()
+    centre = _created(machines, neighbours)
     if not has_ids:
         forget_identities(centre)
     return centre
@@ -41,7 +41,7 @@ def run(centre: DataCentre, command: str, machines: str | dict[str, str], **sett
     return centre.run(f"{command} --config {centre.config(machines, **settings)}")
 
 
-@functools.cache
+@built_once
 def _copied(has_ids: bool) -> DataCentre:
     """Restore SHOP on spare-cp-1, which cannot reach it. Without IDs, the copy also keeps its inventory."""
     centre = created(SHOP, has_ids=has_ids)
@@ -88,19 +88,19 @@ def test_a_snapshot_from_before_the_identity_does_not_remove_it() -> None:
 
 @mainly_without_ids
 def test_up_and_down_for_a_restored_copy_leave_the_original_alone(has_ids: bool) -> None:
-    centre, machines = _copied(has_ids).fork(), "spare-cp-1 spare-w-1"
+    centre, machines = _copied(has_ids), "spare-cp-1 spare-w-1"
     assert changed(run(centre, "up --yes", machines).require_success()) == {*machines.split()}
     assert identity.read(centre["spare-w-1"]) not in ("", identity.read(centre["cp-1"]))
     assert changed(run(centre, "down --yes", machines).require_success()) == {*machines.split()}
 
 
 def test_down_from_a_restored_copy_removes_only_the_copy() -> None:
-    result = _copied(True).fork().run("down --from spare-cp-1 --yes").require_success()
+    result = _copied(True).run("down --from spare-cp-1 --yes").require_success()
     assert changed(result) == {"spare-cp-1"}
 
 
 def test_from_refuses_an_inventory_that_lacks_its_host() -> None:
-    assert_refused(_copied(False).fork().run("down --from spare-cp-1 --yes"), "KB_FLEET_RECORD")
+    assert_refused(_copied(False).run("down --from spare-cp-1 --yes"), "KB_FLEET_RECORD")
 
 
 @with_and_without_ids
@@ -109,14 +109,14 @@ def test_from_refuses_an_inventory_that_lacks_its_host() -> None:
 def test_an_inventory_that_mixes_a_copy_and_its_original_fails(
     machines: str, command: str, has_ids: bool
 ) -> None:
-    result = run(_copied(has_ids).fork(), f"{command} --yes -o json", machines)
+    result = run(_copied(has_ids), f"{command} --yes -o json", machines)
     assert result.code and "belongs to another cluster" in result.text, result.text[-2000:]
     assert changed(result) <= {machines.split()[0]} and result.disruptions == []
 
 
 @with_and_without_ids
 def test_a_worker_whose_cluster_is_lost_is_reconnected_but_not_reset(has_ids: bool) -> None:
-    centre = _copied(has_ids).fork()
+    centre = _copied(has_ids)
     centre["cp-1"].power_off()
     assert_refused(run(centre, "down --yes", "spare-cp-1 w-1"), "KB_OTHER_CLUSTER", "reconnect the machine")
     assert "w-1" not in changed(run(centre.fork(), "up --yes", "spare-cp-1"))
@@ -127,7 +127,7 @@ def test_a_worker_whose_cluster_is_lost_is_reconnected_but_not_reset(has_ids: bo
 
 @with_and_without_ids
 def test_a_worker_of_the_original_cannot_join_the_copy(has_ids: bool) -> None:
-    centre = _copied(has_ids).fork()
+    centre = _copied(has_ids)
     line = centre.run("token create --print-join-command", on="spare-cp-1").require_success().out
     assert_refused(centre.run(line[line.index("join ") :], on="w-1"), "KB_OTHER_CLUSTER")
 
@@ -149,7 +149,7 @@ def test_up_removes_nothing_if_the_control_plane_now_serves_another_cluster(has_
     assert_refused(run(centre, "up --yes", "b-cp-1 w-1"), "KB_OTHER_CLUSTER")
 
 
-@functools.cache
+@built_once
 def _with_reused_etcd_machine() -> DataCentre:
     centre = created("cp-1 e-1 e-2 e-3")
     centre.run("reset --yes --force", on="e-2").require_success()
@@ -159,7 +159,7 @@ def _with_reused_etcd_machine() -> DataCentre:
 
 @with_and_without_ids
 def test_up_does_not_reset_a_former_etcd_machine_that_serves_another_cluster(has_ids: bool) -> None:
-    centre = _with_reused_etcd_machine().fork()
+    centre = _with_reused_etcd_machine()
     if not has_ids:
         forget_identities(centre)
     result = run(centre, "up --yes", "cp-1 e-1 e-3").require_success()

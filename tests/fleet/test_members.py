@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import copy
-import functools
 import json
 import re
 from typing import Any
@@ -14,6 +13,7 @@ import pytest
 from kubeboot.components.node import first_boot
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.machine import Machine
 from tests.variants import long
 
@@ -39,12 +39,12 @@ def join_etcd(centre: DataCentre, name: str) -> None:
     centre.run(f"etcd join {name}.join", on=name).require_success()
 
 
-@functools.cache
+@built_once
 def _created(listed: str, joined: str) -> DataCentre:
     if listed:
         centre = clusters.created(listed).centre
     elif joined:
-        centre = _created("", "").fork()
+        centre = _created("", "")
     else:
         centre = DataCentre()
         balanced = f"--load-balancer machines --control-plane-endpoint {centre['lb-1'].address}"
@@ -58,7 +58,7 @@ def _created(listed: str, joined: str) -> DataCentre:
 
 def created(listed: str, joined: str = "", *, is_earlier: bool = False) -> DataCentre:
     """Return a cluster of `up`, or without `listed` one of `init`. Earlier versions recorded less."""
-    centre = _created(listed, joined).fork()
+    centre = _created(listed, joined)
     store = centre.cluster_of("cp-1")
     if is_earlier:
         store.delete("configmaps", BALANCERS)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import itertools
 from typing import Any
 from unittest import mock
@@ -17,6 +16,7 @@ from tests.fakes.api import FakeApi
 from tests.fakes.datacentre import applications, clusters
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.clusters import NEW, OLD
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.host import FakeHost
 from tests.preflight.cluster import node, pod
@@ -34,7 +34,7 @@ def created(machines: str) -> DataCentre:
     return clusters.created(machines).centre
 
 
-@functools.cache
+@built_once
 def upgraded() -> DataCentre:
     """Return an upgraded cluster with a pod on each worker, and a backup from before the upgrade."""
     centre = created("cp-1 w-1 w-2")
@@ -48,9 +48,9 @@ def upgraded() -> DataCentre:
     return centre
 
 
-@functools.cache
+@built_once
 def restored() -> DataCentre:
-    centre = upgraded().fork()
+    centre = upgraded()
     centre["cp-1"].power_off()
     centre.run(f"restore old {PASSPHRASE}", on="cp-2").require_success()
     return centre
@@ -73,7 +73,7 @@ def shown(result: Result, step: str) -> Any:
 def test_a_newer_worker_of_a_restored_cluster_is_drained_wherever_a_run_is_killed(
     command: str, stride: int
 ) -> None:
-    start = restored().fork()
+    start = restored()
     line, on = f"up --config {start.config('cp-2 w-1 w-2')}", "workstation"
     if command == "join":
         printed = start.run("token create --print-join-command", on="cp-2").out
@@ -96,7 +96,7 @@ def test_a_newer_worker_of_a_restored_cluster_is_drained_wherever_a_run_is_kille
 
 @pytest.mark.slow
 def test_a_rollback_keeps_the_api_server_until_no_worker_is_newer() -> None:
-    centre = upgraded().fork()
+    centre = upgraded()
     assert "w-1, w-2 would be newer" in centre.run("upgrade abort", on="cp-1").require_success().text
     for name in WORKERS:
         centre.run("upgrade node", on=name).require_success()
@@ -105,7 +105,7 @@ def test_a_rollback_keeps_the_api_server_until_no_worker_is_newer() -> None:
 
 @pytest.mark.slow
 def test_a_control_plane_changes_its_minor_version_only_in_an_upgrade() -> None:
-    centre, path = upgraded().fork(), "/usr/local/bin/kubelet"
+    centre, path = upgraded(), "/usr/local/bin/kubelet"
     centre["cp-1"].write(path, created("cp-1 w-1 w-2")["cp-1"].content(path), 0o755)
     centre["cp-1"].restart("kubelet.service")
     for line, on in (("init", "cp-1"), (f"up --config {centre.config('cp-1 w-1 w-2')}", "workstation")):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import json
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ from kubeboot.base.paths import POOL_RECORD
 from tests.fakes.datacentre import earlier
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
 from tests.fakes.datacentre.clusters import DEDICATED, OLD, Cluster, Report, created
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -73,7 +73,7 @@ def max_pods(cluster: Cluster, name: str) -> set[str]:
     return {line.split()[1] for line in lines if line.startswith("maxPods:")}
 
 
-@functools.cache
+@built_once
 def _pooled() -> Cluster:
     cluster = created("cp-1 w-1")
     run(cluster, "up", pools=POOLS, complete=True).require_success()
@@ -82,7 +82,7 @@ def _pooled() -> Cluster:
 
 @pytest.fixture
 def cluster() -> Cluster:
-    return _pooled().fork()
+    return _pooled()
 
 
 def test_nothing_that_is_stored_has_a_content_a_source_or_a_command(cluster: Cluster) -> None:

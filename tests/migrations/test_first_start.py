@@ -17,6 +17,7 @@ from kubeboot.migrations import steps
 from kubeboot.plans import node_settings
 from tests.fakes import commands
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Result
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.machine import Machine
 from tests.migrations import unnumbered
 from tests.variants import long
@@ -49,7 +50,7 @@ def add_entry(machine: Machine) -> None:
     machine.append("/var/lib/kubeboot/journal.jsonl", f"{json.dumps(ENTRY)}\n".encode())
 
 
-@functools.cache
+@built_once
 def interrupted_init(manifest: str, subnet: str = "10.244.0.1/24") -> DataCentre:
     centre = DataCentre()
     assert centre.run("init", on="cp-1", kill_after=position(founded()[1], "write", manifest)).code == KILLED
@@ -77,7 +78,7 @@ def interrupted_join() -> tuple[DataCentre, str]:
 @pytest.mark.parametrize("manifest", ["kube-scheduler.yaml", long("etcd.yaml")])
 @pytest.mark.parametrize("line", ["init", "reset --yes", "up"])
 def test_the_next_command_removes_the_table(line: str, manifest: str) -> None:
-    centre = interrupted_init(manifest).fork()
+    centre = interrupted_init(manifest)
     if line == "up":
         centre.run(f"up --config {centre.config('cp-1')}").require_success()
     else:
@@ -87,7 +88,7 @@ def test_the_next_command_removes_the_table(line: str, manifest: str) -> None:
 
 
 def test_init_replaces_files_for_a_range_that_the_node_does_not_get() -> None:
-    centre = interrupted_init("etcd.yaml", "10.244.0.1/26").fork()
+    centre = interrupted_init("etcd.yaml", "10.244.0.1/26")
     assert "migrate/first-range" in centre.run("init -o json", on="cp-1").require_success().out
     assert b"=10.244.0.1/24" in centre["cp-1"].content(SUBNET_FILE)
     assert centre["cp-1"].link_table["cni0"].addresses == ("10.244.0.1/24",)

@@ -26,7 +26,7 @@ class Estate:
 
     @classmethod
     def of(cls, topology: str, neighbour: str = "") -> Estate:
-        estate = cls(sites.built(topology, neighbour).fork())
+        estate = cls(sites.built(topology, neighbour))
         estate._describe(Cluster("a"), sites.TOPOLOGIES[topology])
         estate._deploy_slow_applications(estate.clusters[0])
         if neighbour:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 from pathlib import Path
 
 from kubeboot.base import yaml_text
 from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import DataCentre, Result, roles
+from tests.fakes.datacentre.copies import built_once
 
 OWN_FILES = {
     "/var/lib/etcd-snapshots/before-upgrade.backup": b"a backup",
@@ -71,12 +71,12 @@ NEIGHBOURS = {"small": "kubernetes", "small dedicated": "staging"}
 """The topologies of the second cluster, and its name. The first one is always named `kubernetes`."""
 
 
-@functools.cache
+@built_once
 def built(topology: str, neighbour: str) -> DataCentre:
     """Return a data centre with the clusters `a` and `b`. An empty topology omits that cluster."""
     if not (topology or neighbour):
         return DataCentre(has_ipv6=True)
-    centre = built("", neighbour if topology else "").fork()
+    centre = built("", neighbour if topology else "")
     if topology:
         _create(centre, "a", "kubernetes", TOPOLOGIES[topology])
     else:

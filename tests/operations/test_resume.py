@@ -10,7 +10,6 @@ import random
 import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
 
 import pytest
 
@@ -24,6 +23,7 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.plans import leave
 from kubeboot.steps.waits import Await
+from tests.fakes.caches import cached_by_identity
 from tests.fakes.commands import (
     ETCD,
     FURTHER,
@@ -61,17 +61,6 @@ def _equal_entries_are_decoded_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """The journals of one run differ only in their last lines. tests/fakes/caches.py shares equal entries."""
     monkeypatch.setattr(journal, "_is_well_formed", cached_by_identity(journal._is_well_formed))
     monkeypatch.setattr(engine_undo, "decode", cached_by_identity(engine_undo.decode))
-
-
-def cached_by_identity(function: Callable[[Any], object]) -> Callable[[Any], object]:
-    known: dict[int, tuple[object, object]] = {}
-
-    def cached(argument: object) -> object:
-        if id(argument) not in known:
-            known[id(argument)] = argument, function(argument)  # The reference prevents a reuse of the id.
-        return known[id(argument)][1]
-
-    return cached
 
 
 def ready(

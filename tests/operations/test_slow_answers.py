@@ -20,6 +20,7 @@ from kubeboot.kube.clients.api import ApiTimeout
 from tests.fakes.datacentre import boundary, distance, threads
 from tests.fakes.datacentre.centre import DataCentre, Result
 from tests.fakes.datacentre.clusters import created
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -34,7 +35,7 @@ Fault = Callable[[Any, str, float, float], None]
 """Is called before each request with its session, its path, its timeout, and the age of the command."""
 
 
-@functools.cache
+@built_once
 def _created(machines: str) -> DataCentre:
     centre = created(machines).centre
     centre.write("cluster.yaml", Path(centre.directory, centre.config(machines)).read_text())
@@ -145,7 +146,7 @@ def timeout_at(trigger: str, times: int = 1) -> Fault:
     ],
 )
 def test_a_report_ends_soon_if_nothing_answers(place: str, machines: str, fault: Fault, command: str) -> None:
-    done = run(_created(machines).fork(), command, place, fault)
+    done = run(_created(machines), command, place, fault)
     assert done.result.code != 0 and 12 < done.seconds <= 21, (done.seconds, done.result.text)
     assert re.search(r"tried for [12]\ds", done.result.text), done.result.text
 
@@ -153,49 +154,45 @@ def test_a_report_ends_soon_if_nothing_answers(place: str, machines: str, fault:
 @pytest.mark.parametrize("place", ["machine", "ssh"])
 @pytest.mark.parametrize("trigger", ["/", "/nodes", "dryRun"])
 def test_doctor_finds_no_error_during_a_stall(trigger: str, place: str) -> None:
-    done = run(_created(SMALL).fork(), "doctor", place, stall_at(trigger))
+    done = run(_created(SMALL), "doctor", place, stall_at(trigger))
     assert done.errors == [] and done.seconds >= 12 and "cannot be checked" not in done.result.out
 
 
 @pytest.mark.parametrize("trigger", ["/readyz", "dryRun", "/v3/maintenance/status"])
 def test_doctor_finds_no_error_after_one_timeout(trigger: str) -> None:
-    done = run(_created(SMALL).fork(), "doctor", "ssh", timeout_at(trigger))
+    done = run(_created(SMALL), "doctor", "ssh", timeout_at(trigger))
     assert done.errors == [] and done.seconds >= 5 and "cannot be checked" not in done.result.out
 
 
 def test_doctor_reports_a_check_that_gets_no_data() -> None:
-    assert run(_created(SMALL).fork(), "doctor", "machine", timeout_at("/jwks", 99)).errors == [
-        "Check-signing"
-    ]
+    assert run(_created(SMALL), "doctor", "machine", timeout_at("/jwks", 99)).errors == ["Check-signing"]
 
 
 def test_an_object_that_cannot_be_compared_has_no_drift() -> None:
-    done = run(_created(SMALL).fork(), "doctor", "machine", timeout_at("daemonsets/kube-proxy?", 99))
+    done = run(_created(SMALL), "doctor", "machine", timeout_at("daemonsets/kube-proxy?", 99))
     assert done.errors == ["Drift"] and "cannot be read" in done.result.out
 
 
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("trigger", ["/", "/pods"])
 def test_a_stall_does_not_change_the_status(trigger: str, place: str) -> None:
-    expected = run(_created(SMALL).fork(), "status", place).result.require_success().out
-    assert run(_created(SMALL).fork(), "status", place, stall_at(trigger)).result.out == expected
+    expected = run(_created(SMALL), "status", place).result.require_success().out
+    assert run(_created(SMALL), "status", place, stall_at(trigger)).result.out == expected
 
 
 def test_status_is_not_healthy_without_the_settings() -> None:
-    assert (
-        run(_created(SMALL).fork(), "status", "machine", timeout_at("kubeboot-config", 99)).result.code == 5
-    )
+    assert run(_created(SMALL), "status", "machine", timeout_at("kubeboot-config", 99)).result.code == 5
 
 
 @pytest.mark.parametrize("make", [stall_at, timeout_at])
 @pytest.mark.parametrize("trigger", ["/exec", "/log?", "/networkpolicies"])
 def test_verify_passes_despite_slow_answers(trigger: str, make: Callable[[str], Fault]) -> None:
-    done = run(_created(SMALL).fork(), "verify", "machine", make(trigger))
+    done = run(_created(SMALL), "verify", "machine", make(trigger))
     assert done.seconds >= 10 and "unknown" not in done.result.require_success().text
 
 
 def test_verify_leaves_the_namespace_of_a_stalled_run() -> None:
-    centre = _created(SMALL).fork()
+    centre = _created(SMALL)
     store, name = centre.cluster_of("cp-1"), "kubeboot-verify-other"
     other = {"apiVersion": "v1", "kind": "Namespace"}
 
@@ -209,14 +206,14 @@ def test_verify_leaves_the_namespace_of_a_stalled_run() -> None:
 
 
 def test_one_slow_answer_is_not_a_lost_quorum() -> None:
-    centre = _created(LARGE).fork()
+    centre = _created(LARGE)
     done = run(centre, "etcd recover --yes", "machine", timeout_at("/v3/maintenance/status"))
     assert "etcd has quorum" in done.result.err and not done.result.changes
 
 
 @pytest.mark.parametrize("line", ["etcd recover --yes", "etcd snapshot restore ./a.db --yes"])
 def test_a_repair_without_quorum_does_not_wait_for_the_long_period(line: str) -> None:
-    centre = _created(LARGE).fork()
+    centre = _created(LARGE)
     centre.run("etcd snapshot save ./a.db", on="cp-1").require_success()
     for name in ("cp-2", "cp-3"):
         centre[name].power_off()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import functools
-
 import pytest
 
 from kubeboot.base.paths import MANIFEST_DIR, PKI_DIR
@@ -11,6 +9,7 @@ from kubeboot.components.cluster import identity
 from kubeboot.components.node import server_clients
 from tests.fakes.datacentre import clock
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
+from tests.fakes.datacentre.copies import built_once
 from tests.operations.up.test_departures import created, up, with_uninformed_worker
 from tests.variants import long
 
@@ -19,11 +18,10 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 KEYS = ("ca.key", "etcd/ca.key", "front-proxy-ca.key")
 REMOVALS = [("reset --yes", "cp-1"), ("node remove cp-1", "cp-2")]
 ENDPOINT = "api.example.org"
-shared = functools.cache(created)
 
 
 def without(machines: str, on: str, *files: str) -> DataCentre:
-    centre = shared(machines).fork()
+    centre = created(machines)
     for file in files:
         centre[on].remove(f"{PKI_DIR}/{file}")
     return centre
@@ -58,7 +56,7 @@ def test_a_reset_without_any_credentials_requires_force() -> None:
 
 @pytest.mark.parametrize(("line", "on"), [("reset", "cp-2"), ("reset", "w-1"), ("node remove w-1", "cp-1")])
 def test_the_cluster_and_its_endpoint_are_named(line: str, on: str) -> None:
-    centre = shared("cp-1 cp-2 w-1").fork()
+    centre = created("cp-1 cp-2 w-1")
     assert f"from cluster kubernetes ({centre['cp-1'].address}:8443)" in centre.run(line, on=on).text
 
 
@@ -93,7 +91,7 @@ def test_the_endpoint_of_workers_without_haproxy_stays() -> None:
     assert centre.cluster_of("w-1")
 
 
-@functools.cache
+@built_once
 def with_copy(mode: str) -> DataCentre:
     """Return a cluster whose backup also runs on the machine `copy`."""
     centre = DataCentre()
@@ -114,7 +112,7 @@ def test_a_cluster_with_the_same_ca_and_endpoint_is_not_changed(
     mode: str, has_id: bool, is_copy_stale: bool
 ) -> None:
     """The machine's own API server is down, and the endpoint leads to the other cluster."""
-    centre = with_copy(mode).fork()
+    centre = with_copy(mode)
     stale, other = ("copy", "cp-1") if is_copy_stale else ("cp-1", "copy")
     centre.names[ENDPOINT] = centre[other].address
     for path in (f"{MANIFEST_DIR}/etcd.yaml", *(() if has_id else (identity.PATH,))):

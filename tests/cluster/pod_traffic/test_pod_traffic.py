@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 
 import pytest
 
@@ -11,6 +10,7 @@ from kubeboot.host.model import Chain
 from kubeboot.host.pod_packets import PodProbe, PodReplies
 from tests.fakes.datacentre import pod_probe
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.machine import Machine
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -18,7 +18,7 @@ DROP = Chain("ip", "filter", "FORWARD", "forward", "drop")
 VXLAN_PORT = 8472
 
 
-@functools.cache
+@built_once
 def _created() -> DataCentre:
     centre = DataCentre()
     assert_passed(centre.run(f"up --config {centre.config('cp-1 w-1', kubernetesVersion='1.36')}"))
@@ -27,7 +27,7 @@ def _created() -> DataCentre:
 
 @pytest.fixture
 def centre() -> DataCentre:
-    return _created().fork()
+    return _created()
 
 
 def join(centre: DataCentre, name: str) -> Result:

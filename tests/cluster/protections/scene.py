@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import json
 import re
 import shlex
@@ -11,13 +10,14 @@ from typing import Any
 
 from kubeboot.base import yaml_text
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 RARE_WAYS = ("stopped etcd", "lost data", "no survivors")
 WAYS = ("snapshot", "backup", *map(long, RARE_WAYS))
 
 
-@functools.cache
+@built_once
 def _created(machines: str, settings: str) -> DataCentre:
     centre = DataCentre()
     centre.run(f"up --config {centre.config(machines, **json.loads(settings))}").require_success()
@@ -26,7 +26,7 @@ def _created(machines: str, settings: str) -> DataCentre:
 
 class Scene:
     def __init__(self, machines: str = "cp-1 w-1 w-2", **settings: object) -> None:
-        self.centre, self.machines = _created(machines, json.dumps(settings)).fork(), machines
+        self.centre, self.machines = _created(machines, json.dumps(settings)), machines
         self.etcd = "e-1" if "e-1" in machines else "cp-1"
         self.warnings: dict[str, list[Any]] = {}
 

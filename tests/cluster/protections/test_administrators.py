@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import itertools
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from kubeboot.pki import kubeconfig, pem
 from tests.fakes.datacentre import earlier
 from tests.fakes.datacentre.centre import PASSPHRASE
 from tests.fakes.datacentre.clusters import Cluster, Report, by_kubeadm, created
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 BINDING = "kubeadm:cluster-admins"
@@ -47,10 +47,10 @@ def run(cluster: Cluster, line: str) -> Report:
 
 def with_files(origin: str) -> Cluster:
     """Return a cluster with a saved Cluster file and kubeconfig."""
-    return earlier.revived(earlier.V1_4) if origin == "1.4" else _new_with_files().fork()
+    return earlier.revived(earlier.V1_4) if origin == "1.4" else _new_with_files()
 
 
-@functools.cache
+@built_once
 def _new_with_files() -> Cluster:
     cluster = created("cp-1")
     cluster.run_on("workstation", f"up --control-plane {cluster['cp-1'].address}").require_success()

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 def test_up_fails_last_until_the_image_is_there_or_policies_are_turned_off() -> None:
-    cluster = clusters.created("cp-1", networkPolicies={"enforced": False}).fork()
+    cluster = clusters.created("cp-1", networkPolicies={"enforced": False})
     original, on = Catalog.has_image, {"networkPolicies": {"enforced": True}}
 
     def has_image(catalog: Catalog, name: str) -> bool:

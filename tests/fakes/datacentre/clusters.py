@@ -11,7 +11,6 @@ whose host name is `host-1`, so that a command fails if it takes one name for th
 from __future__ import annotations
 
 import dataclasses
-import functools
 import io
 import json
 from collections.abc import Callable, Mapping
@@ -21,6 +20,7 @@ from kubeboot.kube.records.change_record import ChangeRecord
 from tests.fakes.api import merge
 from tests.fakes.datacentre import applications, availability, kubeadm
 from tests.fakes.datacentre.centre import DataCentre, Result, roles
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.store import Store, name_of, plural
 from tests.fakes.datacentre.threads import Threads
@@ -204,10 +204,10 @@ def with_hostnames(centre: DataCentre, machines: str) -> DataCentre:
 
 def created(machines: str, version: str = OLD, **settings: object) -> Cluster:
     """Return a cluster that `up` has created."""
-    return _created(machines, version, json.dumps(settings)).fork()
+    return _created(machines, version, json.dumps(settings))
 
 
-@functools.cache
+@built_once
 def _created(machines: str, version: str, settings: str) -> Cluster:
     cluster = Cluster(with_hostnames(DataCentre(has_ipv6=True), machines), machines)
     cluster.run("up", {"kubernetesVersion": version, **json.loads(settings)}).require_success()
@@ -215,13 +215,9 @@ def _created(machines: str, version: str, settings: str) -> Cluster:
     return cluster
 
 
+@built_once
 def by_kubeadm(machines: str, version: str = OLD) -> Cluster:
     """Return a cluster that kubeadm has created."""
-    return _by_kubeadm(machines, version).fork()
-
-
-@functools.cache
-def _by_kubeadm(machines: str, version: str) -> Cluster:
     centre = with_hostnames(DataCentre(), machines)
     kubeadm.create(centre, roles(machines), version, "nginx" if "cp-2" in machines else "")
     return Cluster(centre, machines)

@@ -28,6 +28,7 @@ from tests.fakes import managed_fields
 from tests.fakes.datacentre import controllers, etcd
 from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.datacentre.clusters import Cluster
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.store import Store, plural
 from tests.fakes.entries import Dir, File
@@ -35,11 +36,6 @@ from tests.fakes.etcd import log_of
 from tests.fakes.releases import record
 
 V1_4, V1_3, V0_1 = "b3a536a4", "1d7d243a", "c72e09ad"
-
-
-def revived(commit: str) -> Cluster:
-    """Return the running cluster that this commit has created, with the operator's files."""
-    return _revived(commit).fork()
 
 
 def unused(commit: str) -> Cluster:
@@ -58,8 +54,9 @@ def _read(commit: str) -> Any:
     return json.loads(lzma.decompress(Path(record.__file__).with_name(f"{commit}.json.xz").read_bytes()))
 
 
-@functools.cache
-def _revived(commit: str) -> Cluster:
+@built_once
+def revived(commit: str) -> Cluster:
+    """Return the running cluster that this commit has created, with the operator's files."""
     cluster, recording = unused(commit), _read(commit)
     centre = cluster.centre
     store = _store(centre, recording)

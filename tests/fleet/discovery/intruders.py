@@ -20,6 +20,7 @@ from tests.fakes.api import merge
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.boundary import replacing
 from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.programs import Crash, Program
@@ -41,7 +42,7 @@ LAYOUTS = {
 """The machines that `up` has stored. In each layout, w-2 has joined with a token."""
 
 
-@functools.cache
+@built_once
 def _prepared(layout: str) -> DataCentre:
     if layout == "kubeadm":
         centre = clusters.by_kubeadm(f"{LAYOUTS[layout]} w-2").centre
@@ -67,7 +68,7 @@ class Scene:
     """What the worker writes into its Lease at each renewal."""
 
     def __post_init__(self) -> None:
-        self.centre = _prepared(self.layout).fork()
+        self.centre = _prepared(self.layout)
         self.store, self.machine = self.centre.cluster_of("cp-1"), self.centre[self.worker]
 
     @property

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 import json
 import random
 from collections.abc import Mapping, Sequence
@@ -13,6 +12,7 @@ import pytest
 
 from tests.fakes.datacentre.centre import Disruptions, roles
 from tests.fakes.datacentre.clusters import NEW, WORKERS, Cluster, Report, created
+from tests.fakes.datacentre.copies import built_once
 from tests.fleet.workloads.scenes import LIMIT, start, web
 from tests.variants import long
 
@@ -66,13 +66,13 @@ def pooled(machines: str, pools: Mapping[str, Any], members: Mapping[str, Sequen
     return site
 
 
-@functools.cache
+@built_once
 def _storage() -> Cluster:
     return pooled(WORKERS, STORAGE, MEMBERS).cluster
 
 
 def storage() -> Site:
-    return Site(_storage().fork(), STORAGE, MEMBERS)
+    return Site(_storage(), STORAGE, MEMBERS)
 
 
 COMMANDS = [

@@ -25,7 +25,7 @@ RETURNS = "the restore may bring revoked access back"
 
 @pytest.fixture
 def centre() -> DataCentre:
-    return prepared(UP).fork()
+    return prepared(UP)
 
 
 def run(centre: DataCentre, line: str, on: str = "cp-1") -> Any:

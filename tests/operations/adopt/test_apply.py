@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import re
 
 import pytest
@@ -17,6 +16,7 @@ from tests.fakes.datacentre.clusters import (
     created,
     kill,
 )
+from tests.fakes.datacentre.copies import built_once
 from tests.faults.damage import make_cold
 from tests.fleet.operations import (
     ADOPT,
@@ -52,7 +52,7 @@ def test_a_failure_stops_the_adoption_before_the_next_machine() -> None:
     assert report.states == {"cp-1": "skipped", "w-1": "failed"} and "cp-1" not in report.disrupted("stop")
 
 
-@functools.cache
+@built_once
 def interrupted(line: str, disruptions: int) -> Cluster:
     cluster = by_kubeadm(SMALL) if line == ADOPT else after(SMALL, ADOPT).cluster
     assert cluster.run(line, kill_after=Disruptions(disruptions)).code == KILLED
@@ -65,7 +65,7 @@ def interrupted(line: str, disruptions: int) -> Cluster:
     [(ADOPT, 1), *(long(ADOPT, n) for n in (2, 4, 5)), *(long(UNDO, n) for n in (1, 2, 8, 9))],
 )
 def test_up_repairs_nothing_during_an_adoption_while_the_api_responds(line: str, disruptions: int) -> None:
-    report = interrupted(line, disruptions).fork().run("up --yes")
+    report = interrupted(line, disruptions).run("up --yes")
     report.require_refusal("KB_ADOPTION", "nothing was changed")
     assert not report.changes
 
@@ -77,7 +77,7 @@ def test_up_repairs_nothing_during_an_adoption_while_the_api_responds(line: str,
 def test_a_reset_removes_the_cluster_after_a_repair_during_its_adoption(
     repair: str, disruptions: int
 ) -> None:
-    cluster = interrupted(ADOPT, disruptions).fork()
+    cluster = interrupted(ADOPT, disruptions)
     make_cold(cluster["cp-1"])
     cluster.centre.wait()
     report = cluster.run("up --yes") if repair == "up" else cluster.run_on("cp-1", "init")
@@ -88,7 +88,7 @@ def test_a_reset_removes_the_cluster_after_a_repair_during_its_adoption(
     assert not cluster["cp-1"].unit("kubelet.service").enabled
 
 
-@functools.cache
+@built_once
 def begun_with_settings() -> Cluster:
     """Kill the adoption of a scheduler with a flag of its own when it has stopped the first kubelet."""
     cluster, path = by_kubeadm(SMALL), "/etc/kubernetes/manifests/kube-scheduler.yaml"
@@ -102,12 +102,12 @@ def begun_with_settings() -> Cluster:
 
 
 def test_the_haproxy_port_is_fixed_once_the_adoption_has_started() -> None:
-    refused = begun_with_settings().fork().run(ADOPT, {"loadBalancer": {"port": 7443}})
+    refused = begun_with_settings().run(ADOPT, {"loadBalancer": {"port": 7443}})
     refused.require_refusal("KB_IMMUTABLE", "loadBalancer.port of an existing cluster")
 
 
 def test_a_resumed_adoption_uses_the_recorded_port_and_flags() -> None:
-    cluster = begun_with_settings().fork()
+    cluster = begun_with_settings()
     cluster.run(ADOPT, SCHEDULER).require_success()
     assert ("127.0.0.1", 9443) in cluster["w-1"].programs["haproxy"].listens
     assert {"--v=2", "--kube-api-qps=70"} <= set(cluster["cp-1"].programs["kube-scheduler"].command)
@@ -166,7 +166,7 @@ def test_machines_that_were_only_prepared_are_rolled_back() -> None:
     cluster.run(UNDO).require_refusal("KB_ADOPTION", "has not been adopted")
 
 
-@functools.cache
+@built_once
 def with_stopped_kubelet() -> Cluster:
     cluster = by_kubeadm(SMALL)
     assert cluster.run(ADOPT, listen=at("kubelet/service", kill, "cp-1")).code == KILLED
@@ -177,6 +177,6 @@ def with_stopped_kubelet() -> Cluster:
 
 @pytest.mark.parametrize(("line", "adopted"), [(ADOPT, SMALL), (UNDO, "")])
 def test_a_kubelet_that_was_left_stopped_is_handled_before_any_health_check(line: str, adopted: str) -> None:
-    cluster = with_stopped_kubelet().fork()
+    cluster = with_stopped_kubelet()
     cluster.run(line).require_success()
     assert adopted_machines(cluster) == adopted.split()

@@ -12,6 +12,7 @@ from tests.fakes import tls
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre
 from tests.fakes.datacentre.clusters import created
 from tests.fakes.datacentre.controllers import ControllerManager
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -38,7 +39,7 @@ def restore(centre: DataCentre, *then: str) -> None:
     run(centre, NEW, RESTORE, *then, "plan")
 
 
-@functools.cache
+@built_once
 def with_own_ca(*, is_intermediate: bool) -> DataCentre:
     centre, other = DataCentre(), tls.authority("Example Root")
     own = tls.intermediate("Example", other) if is_intermediate else tls.authority("Example")
@@ -59,7 +60,7 @@ def rotation_changes() -> list[str | None]:
 
 @pytest.mark.parametrize("is_intermediate", [False, long(True)])
 def test_an_own_ca_with_a_second_certificate_is_restored(is_intermediate: bool) -> None:
-    centre = with_own_ca(is_intermediate=is_intermediate).fork()
+    centre = with_own_ca(is_intermediate=is_intermediate)
     run(centre, OLD, BACKUP)
     restore(centre)
     assert len(pem.certificates(centre["cp-3"].content(CA))) == 2
@@ -77,7 +78,7 @@ def test_a_certificate_that_was_appended_just_before_the_backup_is_restored() ->
 
 
 def test_the_rotation_of_a_bundle_is_rolled_back_and_repeated() -> None:
-    centre = with_own_ca(is_intermediate=False).fork()
+    centre = with_own_ca(is_intermediate=False)
     run(centre, OLD, f"{ROTATE} --until sign", f"{ROTATE} --undo", "plan", ROTATE, "plan")
     assert centre["cp-1"].content(SIGNING) == b""
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import functools
-
 import pytest
 
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.clusters import DEDICATED, SINGLE, SMALL, created
+from tests.fakes.datacentre.copies import built_once
 from tests.fleet.operations import ADOPT, after
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -17,7 +16,7 @@ DRILL = f"restore shop.backup --drill {PASSPHRASE}"
 CLUSTERS = {"stacked": SMALL, "dedicated": DEDICATED, "adopted": SMALL, "offline-key": SINGLE}
 
 
-@functools.cache
+@built_once
 def backed_up(kind: str) -> DataCentre:
     machines = CLUSTERS[kind]
     centre = (after(machines, ADOPT).cluster if kind == "adopted" else created(machines)).centre
@@ -27,9 +26,9 @@ def backed_up(kind: str) -> DataCentre:
     return centre
 
 
-@functools.cache
+@built_once
 def drilled() -> DataCentre:
-    centre = backed_up("stacked").fork()
+    centre = backed_up("stacked")
     on_spare(centre, DRILL).require_success()
     return centre
 
@@ -45,7 +44,7 @@ def on_spare(centre: DataCentre, command: str) -> Result:
 @pytest.mark.parametrize("kind", CLUSTERS)
 @pytest.mark.parametrize(("where", "removal"), [("", "reset"), ("INVENTORY", "down")])
 def test_a_drill_passes_and_is_removed(kind: str, where: str, removal: str) -> None:
-    centre = backed_up(kind).fork()
+    centre = backed_up(kind)
     assert on_spare(centre, f"{DRILL} --dry-run {where}").require_success().changes == []
     assert "the drill passed" in on_spare(centre, f"{DRILL} {where}").require_success().text
     on_spare(centre, f"{removal} --yes {where}").require_success()
@@ -62,13 +61,13 @@ def test_a_drill_passes_and_is_removed(kind: str, where: str, removal: str) -> N
      f"backup create other {PASSPHRASE} INVENTORY"],
 )  # fmt: skip
 def test_commands_for_clusters_refuse_a_drill(command: str) -> None:
-    result = on_spare(drilled().fork(), command)
+    result = on_spare(drilled(), command)
     assert result.code and "runs a restore drill" in result.text and result.changes == [], result.text
 
 
 @pytest.mark.parametrize("role", ["worker", "control-plane"])
 def test_a_drill_does_not_join_the_original(role: str) -> None:
-    centre = drilled().fork()
+    centre = drilled()
     before = dict(centre[SPARE].files)
     result = centre.run(
         f"up --config {centre.config({'cp-1': 'control-plane', 'w-1': 'worker', SPARE: role})}"

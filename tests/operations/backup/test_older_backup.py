@@ -16,6 +16,7 @@ from kubeboot.fleet.discovery import record
 from tests.fakes.backups import any_destination
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.clusters import NEW, OLD, created
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -166,7 +167,7 @@ def test_an_interrupted_local_restore_has_forgotten_the_original_machines() -> N
     assert record.decode(secret["data"][record.MACHINES_KEY]) == ()
 
 
-@functools.cache
+@built_once
 def moved_to_cp_3(others: str) -> DataCentre:
     centre = running(others)
     run(centre, "up", f"cp-1 cp-3 {others}").require_success()
@@ -178,7 +179,7 @@ def moved_to_cp_3(others: str) -> DataCentre:
     ("others", "listed"), [(WORKER, "w-1"), long(DEDICATED, "lb-1"), ("e-1", "e-1"), ("e-1", "")]
 )
 def test_a_running_cluster_is_found_after_its_control_plane_was_replaced(others: str, listed: str) -> None:
-    centre = moved_to_cp_3(others).fork()
+    centre = moved_to_cp_3(others)
     check_refused(run(centre, RESTORE, f"cp-2 {listed}"), "FormerControlPlane", centre["cp-3"].address)
     check_refused(run(centre, f"{RESTORE} --ignore-preflight-errors=all", f"cp-2 {listed}"), "must not take")
 
@@ -195,7 +196,7 @@ def test_a_copy_gets_neither_the_virtual_ip_nor_the_upload_destination() -> None
     assert settings_of(centre, "cp-3").etcd.snapshots.command
 
 
-@functools.cache
+@built_once
 def with_newer_etcd() -> DataCentre:
     centre = running(DEDICATED)
     run(centre, "up", f"cp-1 {DEDICATED}", kubelet={"maxPods": 77}).require_success()
@@ -205,7 +206,7 @@ def with_newer_etcd() -> DataCentre:
 
 @pytest.mark.parametrize("listed", [DEDICATED, "lb-1 w-1"])
 def test_a_surviving_etcd_provides_the_version_and_the_settings(listed: str) -> None:
-    centre = with_newer_etcd().fork()
+    centre = with_newer_etcd()
     assert not stopped_kubelets(run(centre, RESTORE, f"cp-2 {listed}").require_success())
     assert settings_of(centre, "cp-2").kubelet["maxPods"] == 77
     check_complete(centre, f"cp-2 {listed}", NEW)
@@ -218,7 +219,7 @@ def test_keys_that_do_not_fit_a_surviving_etcd_are_refused(rotation: str) -> Non
         check_refused(run(centre, RESTORE, machines), "newer than the backup")
 
 
-@functools.cache
+@built_once
 def restored_without_w_2() -> DataCentre:
     centre = lose(running(WORKERS), "cp-1", "w-2")
     assert run(centre, RESTORE, f"cp-2 {WORKERS}").code == 1
@@ -227,7 +228,7 @@ def restored_without_w_2() -> DataCentre:
 
 @pytest.mark.parametrize("command", [long("up"), long(UPGRADE), "certs rotate-ca encryption"])
 def test_a_rerun_keeps_what_has_changed_since_the_first_run(command: str) -> None:
-    centre, machines = restored_without_w_2().fork(), f"cp-2 {WORKERS}"
+    centre, machines = restored_without_w_2(), f"cp-2 {WORKERS}"
     run(centre, "up --limit cp-2,cp-3,w-1", f"{machines} cp-3", kubelet={"maxPods": 77}).require_success()
     if command != "up":
         run(
@@ -317,6 +318,6 @@ def test_a_rerun_finishes_the_replacement_of_a_kubelet(step: str) -> None:
 
 
 def test_a_rerun_does_not_undo_a_part_of_a_later_rotation() -> None:
-    centre, machines = restored_without_w_2().fork(), f"cp-2 {WORKERS}"
+    centre, machines = restored_without_w_2(), f"cp-2 {WORKERS}"
     run(centre, "certs rotate-ca encryption --until trust", "cp-2 w-1").require_success()
     check_refused(run(centre, RESTORE, machines), "kubeboot certs rotate-ca encryption")

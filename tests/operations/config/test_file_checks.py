@@ -19,6 +19,7 @@ from kubeboot.config import derived
 from tests.artifacts import bundle_contents
 from tests.cli.support import Ran, run
 from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.copies import built_once
 
 Document = dict[str, Any]
 HEAD = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster"}
@@ -30,7 +31,7 @@ FILES = {
 }
 
 
-@functools.cache
+@built_once
 def _centre() -> DataCentre:
     centre = DataCentre()
     for name in ("cp-1", "w-1", "w-2"):
@@ -213,7 +214,7 @@ def _pairs() -> list[tuple[str, ...]]:
     "names", [*((name,) for name in (*COMPARED, *(f"+{n}" for n in RIGHT))), *_pairs()], ids=str
 )
 def test_validate_and_plan_agree(names: tuple[str, ...]) -> None:
-    centre = _centre().fork()
+    centre = _centre()
     centre.copy_directory()
     parts = (RIGHT[name[1:]] if name.startswith("+") else WRONG[name][0] for name in names)
     path = write(Path(centre.directory), {key: value for part in parts for key, value in part.items()})

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-import functools
 import json
 from typing import Any
 
@@ -12,6 +11,7 @@ import pytest
 
 from kubeboot.host.model import Chain, Listener, Process, Rule
 from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.machine import Machine
 from tests.operations.doctor.test_doctor_outages import crash
 
@@ -21,7 +21,7 @@ RUNTIMES = "plugins.'io.containerd.cri.v1.runtime'.containerd"
 LOOPING = "coredns-5d78c9869d-x7k2p"
 
 
-@functools.cache
+@built_once
 def _cluster() -> DataCentre:
     centre = DataCentre()
     centre.run("init --single", on="cp-1").require_success()
@@ -30,7 +30,7 @@ def _cluster() -> DataCentre:
 
 @pytest.fixture
 def cp() -> Machine:
-    return _cluster().fork()["cp-1"]
+    return _cluster()["cp-1"]
 
 
 def causes(machine: Machine) -> dict[str, Any]:

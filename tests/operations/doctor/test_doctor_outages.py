@@ -18,6 +18,7 @@ from kubeboot.engine import journal
 from kubeboot.operations.doctor import drift, examination
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Disruptions
 from tests.fakes.datacentre.clusters import created
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.machine import Machine
 from tests.variants import long
 
@@ -60,7 +61,7 @@ CASES = (
 )
 
 
-@functools.cache
+@built_once
 def _created(machines: str) -> DataCentre:
     centre = created(machines).centre
     centre.write("cluster.yaml", Path(centre.directory, centre.config(machines)).read_text())
@@ -68,7 +69,7 @@ def _created(machines: str) -> DataCentre:
 
 
 def broken(machines: str, faults: str = "") -> DataCentre:
-    centre = _created(machines).fork()
+    centre = _created(machines)
     for name, fault in (each.split(":") for each in faults.split()):
         FAULTS[fault](centre[name])
     centre.wait(120)
@@ -157,7 +158,7 @@ def test_an_unresolvable_endpoint_is_a_fault_of_its_own(monkeypatch: pytest.Monk
 def test_the_objects_of_addons_are_compared_once_after_all_probes(
     monkeypatch: pytest.MonkeyPatch, on: str, lost: str, finder: str
 ) -> None:
-    centre, calls = _with_edited_addon().fork(), []
+    centre, calls = _with_edited_addon(), []
     if lost:
         centre[lost].power_off()
         centre.wait(120)
@@ -169,7 +170,7 @@ def test_the_objects_of_addons_are_compared_once_after_all_probes(
     assert calls[calls.index("compared") :] == ["compared"]
 
 
-@functools.cache
+@built_once
 def _with_edited_addon() -> DataCentre:
     centre = broken(LARGE)
     centre.run("addon enable local-path --config cluster.yaml").require_success()

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import functools
-
 import pytest
 
 from kubeboot.engine.journal import STATE_DIR
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.etcd import DATABASE
 from tests.fakes.entries import File
 
@@ -16,7 +15,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 MEMBERS = ("e-1", "e-2", "e-3")
 
 
-@functools.cache
+@built_once
 def created() -> DataCentre:
     centre = DataCentre()
     config = centre.config("cp-1 e-1 e-2 e-3")
@@ -27,7 +26,7 @@ def created() -> DataCentre:
 
 def removed(name: str, *, has_noticed: bool = True) -> DataCentre:
     """Remove a member. Unless it `has_noticed`, its database is from before the removal."""
-    centre, path = created().fork(), f"/var/lib/etcd/{DATABASE}"
+    centre, path = created(), f"/var/lib/etcd/{DATABASE}"
     earlier = centre[name].read(path) or b""
     centre.run(f"etcd remove {name}", on=min({*MEMBERS} - {name})).require_success()
     if not has_noticed:
@@ -58,7 +57,7 @@ def test_without_etcd_a_reset_needs_force_only_if_the_machine_may_be_a_member(ha
 
 
 def test_the_first_member_leaves_etcd_although_it_is_down() -> None:
-    centre = created().fork()
+    centre = created()
     centre["e-1"].remove("/etc/kubernetes/pki/etcd/server.crt")
     centre["e-1"].end(centre["e-1"].programs["etcd"])
     centre.run("reset --yes", on="e-1").require_success()

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import datetime
-import functools
 from pathlib import Path
 
 import pytest
 
 from kubeboot.base import clocks, yaml_text
 from tests.fakes.datacentre.centre import DataCentre, Result
+from tests.fakes.datacentre.copies import built_once
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -32,7 +32,7 @@ def boot(centre: DataCentre, name: str, role: str, flags: str = "") -> Result:
     return centre.run(script.splitlines()[-2].removeprefix("kubeboot ") + flags, on=name)
 
 
-@functools.cache
+@built_once
 def created() -> DataCentre:
     centre = DataCentre()
     centre.run(f"cloud-init --control-plane-endpoint {centre['cp-1'].address}").require_success()
@@ -43,7 +43,7 @@ def created() -> DataCentre:
 
 
 def reinstalled(*off: str) -> DataCentre:
-    centre = created().fork()
+    centre = created()
     centre.install("cp-1")
     for name in off:
         centre[name].power_off()
@@ -78,11 +78,11 @@ def test_the_override_does_not_apply_to_a_running_cluster(monkeypatch: pytest.Mo
 
 
 def test_the_file_is_refused_at_another_address() -> None:
-    assert_refused(boot(created().fork(), "cp-4", FIRST))
+    assert_refused(boot(created(), "cp-4", FIRST))
 
 
 def test_the_first_control_plane_can_repeat_its_command() -> None:
-    boot(created().fork(), "cp-1", FIRST).require_success()
+    boot(created(), "cp-1", FIRST).require_success()
 
 
 def test_declared_control_planes_are_found_although_they_do_not_connect() -> None:
@@ -131,7 +131,7 @@ def test_the_replacement_boots_unattended_if_the_endpoint_survives() -> None:
 
 
 def test_doctor_reports_a_haproxy_with_servers_of_two_clusters() -> None:
-    assert "BackendClusters" not in created().fork().run("doctor", on="w-1").text
+    assert "BackendClusters" not in created().run("doctor", on="w-1").text
     centre = reinstalled(*OTHERS)
     boot(centre, "cp-1", FIRST).require_success()  # Nothing distinguishes this from the first boot.
     for name in OTHERS:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import dataclasses
-import functools
 import json
 import random
 import ssl
@@ -19,6 +18,7 @@ from kubeboot.config import addons
 from tests.fakes.api import FakeApi
 from tests.fakes.datacentre import clusters, pods, scheduler
 from tests.fakes.datacentre.clusters import Cluster
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.store import name_of
 from tests.variants import long
 
@@ -59,16 +59,12 @@ ANYWHERE = GATEWAY.template.replace("{{ control_planes }}", "{kubernetes.io/os: 
 EARLIER = {"per Node": PER_NODE, "anywhere": ANYWHERE, "current": GATEWAY.template}
 
 
-@functools.cache
-def _enabled(version: str) -> Cluster:
+@built_once
+def enabled(version: str = "current") -> Cluster:
     cluster = clusters.created("cp-1 w-1")
     with mock.patch.dict(addons.shipped(), gateway=dataclasses.replace(GATEWAY, template=EARLIER[version])):
         cluster.run("addon enable gateway --no-wait").require_success()
     return cluster
-
-
-def enabled(version: str = "current") -> Cluster:
-    return _enabled(version).fork()
 
 
 def gateway_pods(cluster: Cluster) -> dict[str, Any]:

@@ -12,6 +12,7 @@ import pytest
 from kubeboot.components.load_balancer import haproxy
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Result
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -39,16 +40,12 @@ def finish(centre: DataCentre, machines: Any, flags: str = "", **settings: Any) 
     return result
 
 
-@functools.cache
-def _with_uninformed_worker() -> DataCentre:
+@built_once
+def with_uninformed_worker() -> DataCentre:
     centre = created("cp-1 w-1")
     up(centre, "cp-1 cp-2 w-1", "--limit cp-2").require_success()
     assert len(haproxy.read_api_servers(centre["w-1"])) == 1
     return centre
-
-
-def with_uninformed_worker() -> DataCentre:
-    return _with_uninformed_worker().fork()
 
 
 @pytest.mark.parametrize(

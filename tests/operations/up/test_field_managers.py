@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import copy
-import functools
 from typing import Any
 
 import pytest
@@ -20,6 +19,7 @@ from tests.fakes import managed_fields
 from tests.fakes.datacentre import api_server, cilium, clusters, earlier
 from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import SINGLE, Cluster, at, kill
+from tests.fakes.datacentre.copies import built_once
 from tests.fakes.datacentre.store import name_of, plural
 from tests.operations.up.test_unmanaged_addons import SETTINGS, objects, shop
 
@@ -29,7 +29,7 @@ HAND_OVER = "addon enable metrics-server --no-wait --set managed=false"
 PASSWORD = "correct-horse-battery"
 
 
-@functools.cache
+@built_once
 def _installed() -> Cluster:
     listed = {"metrics-server": {"replicas": 2}, "gateway": {}}
     cluster = clusters.created(SINGLE)
@@ -41,7 +41,7 @@ def _installed() -> Cluster:
 
 @pytest.fixture
 def cluster() -> Cluster:
-    return _installed().fork()
+    return _installed()
 
 
 def printed(cluster: Cluster, name: str = "metrics-server") -> list[Any]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import functools
 import json
 import shutil
 from pathlib import Path
@@ -13,6 +12,7 @@ import pytest
 
 from tests.fakes import manifests
 from tests.fakes.datacentre.clusters import Cluster, Report, created
+from tests.fakes.datacentre.copies import built_once
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -37,7 +37,7 @@ def with_files() -> Cluster:
     return cluster
 
 
-@functools.cache
+@built_once
 def _installed() -> Cluster:
     cluster = with_files()
     run(cluster, "up").require_success()
@@ -46,7 +46,7 @@ def _installed() -> Cluster:
 
 @pytest.fixture
 def cluster() -> Cluster:
-    return _installed().fork()
+    return _installed()
 
 
 def run(cluster: Cluster, line: str, **addons: Any) -> Report:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import hashlib
 import json
 from pathlib import Path
@@ -17,6 +16,7 @@ from kubeboot.kube.clients.api import NoApi
 from kubeboot.operations.support import archive
 from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.datacentre.clusters import PATCH, SINGLE, SMALL, Cluster, Report, at, created, kill
+from tests.fakes.datacentre.copies import built_once
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -85,7 +85,7 @@ def deliver(cluster: Cluster, value: str) -> None:
     assert plan.code == 0 and "not compared" in plan.out and APP in announced(plan)
 
 
-@functools.cache
+@built_once
 def _delivered() -> Cluster:
     cluster = with_app()
     plan = cluster.run("plan --out reviewed", KEY)
@@ -96,7 +96,7 @@ def _delivered() -> Cluster:
 
 
 def test_a_file_stays_while_its_source_is_missing() -> None:
-    cluster = _delivered().fork()
+    cluster = _delivered()
     kept = cluster.run("up", KEY)
     assert (kept.code, kept.changed, cluster["w-1"].content(PATH)) == (0, set(), b"first")
     cluster["w-1"].write(PATH, b"edited", 0o600)
@@ -107,7 +107,7 @@ def test_a_file_stays_while_its_source_is_missing() -> None:
 
 @pytest.mark.long
 def test_a_missing_source_blocks_neither_a_later_value_nor_an_upgrade() -> None:
-    cluster = _delivered().fork()
+    cluster = _delivered()
     deliver(cluster, "second")
     cluster["w-1"].remove(PATH)
     cluster.run(f"upgrade apply {PATCH}").require_success()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import json
 from typing import Any
 
@@ -11,6 +10,7 @@ import pytest
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import pool_marks
 from tests.fakes.datacentre.clusters import NEW, Cluster, Report, at, by_kubeadm, created, kill
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -74,7 +74,7 @@ def marked_by_hand(name: str) -> Cluster:
     return cluster
 
 
-@functools.cache
+@built_once
 def _in_gpu(name: str) -> Cluster:
     cluster = marked_by_hand(name)
     before = marks(cluster, name)
@@ -87,7 +87,7 @@ def _in_gpu(name: str) -> Cluster:
     ("name", "way"), [("w-1", "emptied"), ("w-1", "left"), long("cp-1", "emptied"), ("cp-1", "left")]
 )
 def test_only_the_pools_marks_come_and_go(name: str, way: str) -> None:
-    before, cluster = marked_by_hand(name), _in_gpu(name).fork()
+    before, cluster = marked_by_hand(name), _in_gpu(name)
     hosts, pools = ({}, GPU) if way == "left" else (IN_GPU, EMPTY)
     up(cluster, {name: hosts}, pools=pools)
     assert marks(cluster, name) == marks(before, name)
@@ -121,14 +121,14 @@ def test_a_pool_neither_removes_nor_restores_the_control_planes_taint() -> None:
 
 
 def test_a_machine_that_misses_the_change_loses_its_marks_later() -> None:
-    cluster = _in_gpu("w-1").fork()
+    cluster = _in_gpu("w-1")
     run(cluster, "up --limit cp-1", {"w-1": IN_GPU}, pools=EMPTY).require_success()
     run(cluster, "up", {"w-1": IN_GPU}, at("node/mark", kill, "w-1"), pools=EMPTY)
     up(cluster, {"w-1": IN_GPU}, pools=EMPTY)
     assert marks(cluster, "w-1") == {"team": "a", "mine:NoSchedule": ""}
 
 
-@functools.cache
+@built_once
 def _joined_by_itself() -> Cluster:
     cluster = created("cp-1")
     up(cluster, {}, pools=GPU)
@@ -151,7 +151,7 @@ def _joined_by_itself() -> Cluster:
     ],
 )
 def test_a_worker_that_has_joined_by_itself_loses_its_marks(way: str, is_interrupted: bool) -> None:
-    cluster = _joined_by_itself().fork()
+    cluster = _joined_by_itself()
     if way == "emptied earlier":
         up(cluster, {}, pools=EMPTY)
     cluster = cluster.only("cp-1 w-1")
@@ -162,7 +162,7 @@ def test_a_worker_that_has_joined_by_itself_loses_its_marks(way: str, is_interru
     assert marks(cluster, "w-1") == {"rack": "7"}
 
 
-@functools.cache
+@built_once
 def _with_own_disk() -> Cluster:
     cluster = created("cp-1 w-1")
     up(cluster, WITH_OWN_DISK, pools=GPU | {"all": {"labels": {ROLE: ""}, "kubelet": {"maxPods": 50}}})
@@ -170,7 +170,7 @@ def _with_own_disk() -> Cluster:
 
 
 def test_join_changes_nothing_on_a_listed_worker() -> None:
-    report = join(_with_own_disk().fork(), "w-1", "")
+    report = join(_with_own_disk(), "w-1", "")
     assert not report.disruptions and "left out the label" not in report.text
 
 
@@ -216,7 +216,7 @@ def test_an_adoption_applies_the_pools() -> None:
 
 
 def test_an_upgrade_and_doctor_know_the_pools_settings() -> None:
-    cluster = _with_own_disk().fork()
+    cluster = _with_own_disk()
     for name in cluster.names:
         assert not [each for each in cluster.run_on(name, "doctor").findings if each.startswith("Drift")]
     run(cluster, f"upgrade apply {NEW}", WITH_OWN_DISK).require_success()

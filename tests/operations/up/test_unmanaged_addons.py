@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import functools
 import json
 from typing import Any
 
@@ -15,6 +14,7 @@ from tests.fakes import managed_fields
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre
 from tests.fakes.datacentre.clusters import NEW, SINGLE, Cluster, at, kill
+from tests.fakes.datacentre.copies import built_once
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -64,7 +64,7 @@ def objects(cluster: Cluster) -> dict[str, Any]:
     return found
 
 
-@functools.cache
+@built_once
 def _handed_over() -> Cluster:
     listed = {"shop": {}, "metrics-server": {}, "local-path": {}}
     cluster = clusters.created(SINGLE, addons=listed, **shop())
@@ -79,7 +79,7 @@ def _handed_over() -> Cluster:
 
 @pytest.fixture
 def cluster() -> Cluster:
-    return _handed_over().fork()
+    return _handed_over()
 
 
 def test_no_update_changes_it(cluster: Cluster) -> None:

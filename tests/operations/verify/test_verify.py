@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from typing import Any
 
 import pytest
@@ -11,6 +10,7 @@ from kubeboot.host.model import Chain
 from kubeboot.operations.verify import prober
 from tests.fakes.datacentre import verify_pods
 from tests.fakes.datacentre.centre import KILLED, DataCentre
+from tests.fakes.datacentre.copies import built_once
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 NODES = "cp-1 w-1 w-2"
@@ -20,7 +20,7 @@ NO_PERL = {
 }
 
 
-@functools.cache
+@built_once
 def _created() -> DataCentre:
     centre = DataCentre()
     centre.run(f"up --config {centre.config(NODES)}").require_success()
@@ -29,7 +29,7 @@ def _created() -> DataCentre:
 
 @pytest.fixture
 def centre() -> DataCentre:
-    return _created().fork()
+    return _created()
 
 
 def verify(centre: DataCentre, code: int = 0) -> Any:

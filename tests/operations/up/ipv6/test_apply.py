@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import functools
 
 import pytest
 
@@ -16,6 +15,7 @@ from tests.fakes.datacentre.clusters import (
     at,
     created,
 )
+from tests.fakes.datacentre.copies import built_once
 from tests.fleet.operations import (
     ADD_IPV6,
     BOTH_FAMILIES,
@@ -29,7 +29,7 @@ def count_ranges(cluster: Cluster) -> set[int]:
     return {len(node["spec"]["podCIDRs"]) for node in cluster.store.list("nodes")}
 
 
-@functools.cache
+@built_once
 def _begun() -> Cluster:
     cluster = created(SMALL)
     assert cluster.run(ADD_IPV6, BOTH_FAMILIES, kill_after=Disruptions(1)).code == KILLED
@@ -49,7 +49,7 @@ def test_nodes_get_their_pod_cidrs_after_every_machine_has_ipv6() -> None:
 
 
 def test_the_next_run_resumes_without_a_prompt() -> None:
-    cluster = _begun().fork()
+    cluster = _begun()
     cluster.run("up").require_success()
     assert count_ranges(cluster) == {2}
 
@@ -84,7 +84,7 @@ def test_no_pod_cidr_is_assigned_while_a_machine_lacks_ipv6_connectivity() -> No
 
 
 def test_the_subnets_of_an_unfinished_run_cannot_be_changed() -> None:
-    cluster = _begun().fork()
+    cluster = _begun()
     for pods in ("10.244.0.0/16,fd00:245::/56", "10.244.0.0/16"):
         report = cluster.run("up --yes", {"networking": {"podSubnet": pods}})
         report.require_refusal("KB_IMMUTABLE", "podSubnet of an existing cluster cannot be changed")
