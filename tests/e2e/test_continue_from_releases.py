@@ -252,11 +252,15 @@ def formats(lab: Lab) -> dict[str, int]:
     return found | {"cluster": int(annotations.get("kubeboot.io/format", 1))}
 
 
+def steps(output: str, state: str) -> list[dict[str, str]]:
+    """Return the events in JSON output of the steps with this state."""
+    events = map(json.loads, output.splitlines())
+    return [each for each in events if each["kind"] == "StepEvent" and each["state"] == state]
+
+
 def migrations(output: str) -> list[str]:
     """Return the migration steps that the JSON output of `plan` announces."""
-    events = (each for each in map(json.loads, output.splitlines()) if each["kind"] == "StepEvent")
-    drifted = (each["step"] for each in events if each["state"] == "drift")
-    return sorted(step for step in drifted if step.startswith("migrate/"))
+    return sorted(each["step"] for each in steps(output, "drift") if each["step"].startswith("migrate/"))
 
 
 def containers(cp: Machine) -> set[str]:
@@ -324,7 +328,8 @@ class Stages:
         assert json_fields.broken(printed["up"], output) == []
         before, after = json_fields.result(printed["up"]), json_fields.result(output)
         assert (after["clusterFile"], after["kubeconfig"]) == (before["clusterFile"], before["kubeconfig"])
-        assert [host["state"] for host in after["hosts"]] == ["ok", "ok"]
+        assert steps(output, "changed") == []
+        assert [host["state"] for host in after["hosts"]] == ["ok", "ok"], output
 
     def test_the_earlier_backup_restores_a_lost_control_plane(
         self, lab: Lab, cp: Machine, place: Path, new: Version
