@@ -4,7 +4,7 @@
 #   paths    prefixes of the source paths whose change makes `tests/run --changed` run the journey
 #   core     whether `tests/run --core` runs it; together, these take at most four hours
 #   default  whether plain `tests/run` runs it; `--changed` runs these for a source path that is not listed
-adopt_and_restore: {minutes: 4, core: true, paths: [kubeboot/operations/adopt/, kubeboot/operations/backup/]}
+adopt_and_restore: {minutes: 7, core: true, paths: [kubeboot/operations/adopt/, kubeboot/operations/backup/, kubeboot/operations/os/]}
 adopt_customized: {minutes: 8, paths: [kubeboot/operations/adopt/, kubeboot/operations/upgrade/kept_containerd.py, kubeboot/components/runtime/kept_containerd/]}
 adopt_ha: {minutes: 34, core: true, paths: [kubeboot/operations/adopt/stages.py, kubeboot/operations/adopt/plans.py, kubeboot/plans/pause.py]}
 adopt_kubespray: {minutes: 7, paths: [kubeboot/operations/adopt/installers/]}
