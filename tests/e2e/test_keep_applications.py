@@ -12,7 +12,6 @@ import collections
 import concurrent.futures
 import json
 import re
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -24,7 +23,7 @@ from tests.e2e.support import applications, cloudnative_pg, postgres_writer, rea
 from tests.e2e.support.applications import FULL, HIDDEN, VISIBLE
 from tests.e2e.support.harness import Done, Lab, Machine, eventually
 from tests.e2e.support.kube import apply, get, items, kubectl, nodes, ready, versions
-from tests.e2e.support.power import container, count_reboots, power
+from tests.e2e.support.power import count_reboots, power, start_after_reboots
 from tests.e2e.support.restoring import write_inventory
 from tests.e2e.support.upgrading import NEW, make_old_cluster
 from tests.e2e.support.workstation import kubeboot
@@ -118,8 +117,7 @@ def roll_out_at_turn(cp: Machine, gate: Path, run: concurrent.futures.Future[Don
 
 
 def test_the_applications_start(lab: Lab, cp: Machine, place: Path, hosts: Path) -> None:
-    containers = [container(lab, machine) for machine in lab.machines]
-    subprocess.run(("docker", "update", "--restart=always", *containers), check=True)  # in place of firmware
+    start_after_reboots(lab)
     make_old_cluster(lab, place, hosts)
     apply(cp, AGENT.manifest("DaemonSet"))
     applications.deploy(cp, [SLOW], "worker-1", "worker-1", "worker-2")  # its cordons would move a primary

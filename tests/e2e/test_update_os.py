@@ -16,7 +16,7 @@ import pytest
 from tests.e2e.support.debian_packages import REPOSITORY
 from tests.e2e.support.harness import Lab, Machine, eventually
 from tests.e2e.support.kube import ADMIN, apply, cordoned, get, kubectl, nodes
-from tests.e2e.support.power import container, power
+from tests.e2e.support.power import container, count_reboots, power, start_after_reboots
 from tests.e2e.support.traffic import WEB, using
 from tests.e2e.support.upgrading import without_lost_writes
 from tests.e2e.support.workstation import kubeboot, running_until
@@ -81,8 +81,7 @@ def test_killed_runs_reboot_each_machine_once_and_keep_the_cluster_available(
     lab: Lab, cp: Machine, tmp_path: Path
 ) -> None:
     user, upgrade = lab["worker-2"], ("os", "upgrade", "--limit", ",".join(FIRST))
-    containers = [container(lab, lab[name]) for name in FIRST]
-    subprocess.run(("docker", "update", "--restart=always", *containers), check=True)  # in place of firmware
+    start_after_reboots(lab, *FIRST)
     kubectl(cp, "cordon", "cp-2")
     url = f"http://{get(cp, 'service', 'web')['spec']['clusterIP']}/"
     user.put(ADMIN, cp.run("cat", ADMIN).out.encode())
@@ -96,8 +95,7 @@ def test_killed_runs_reboot_each_machine_once_and_keep_the_cluster_available(
                 run.kill()
         print(kubeboot(lab, *upgrade, "-v").err)
     user.run("rm", ADMIN)
-    reboots = subprocess.check_output(("docker", "inspect", "--format={{.RestartCount}}", *containers))
-    assert reboots.split() == [b"1"] * 4 and len(nodes(lab)) == 5 and cordoned(cp) == ["node/cp-2"]
+    assert count_reboots(lab, *FIRST) == [1] * 4 and len(nodes(lab)) == 5 and cordoned(cp) == ["node/cp-2"]
     assert "nothing to do" in kubeboot(lab, *upgrade).out
     assert web.failed == [] and len(web.good) > 50
     # A stopping API server closes its connections, and etcd rejects writes while it transfers its leadership.

@@ -48,7 +48,7 @@ from tests.e2e.support.harness import (
 )
 from tests.e2e.support.kube import get, items, kubectl, ready, versions
 from tests.e2e.support.on_machine import join_command
-from tests.e2e.support.power import container
+from tests.e2e.support.power import count_reboots, start_after_reboots
 from tests.e2e.support.restoring import PASSPHRASE
 from tests.e2e.support.traffic import using
 from tests.e2e.support.upgrading import NEW, OLD, deploy_web, require_version
@@ -287,15 +287,13 @@ def test_an_application_survives_a_reboot_of_every_machine(lab: Lab, cp: Machine
     cilium_bundle.import_images(build.build(), WEB_IMAGE, *lab.machines)
     deploy_web(cp)
     await_application(lab)
-    containers = [container(lab, machine) for machine in lab.machines]
-    subprocess.run(("docker", "update", "--restart=always", *containers), check=True)  # in place of firmware
+    start_after_reboots(lab)
     rounds = list[bool]()
     with repeatedly(lambda: rounds.append(any(serves_application(each) for each in lab.machines)), 0.2):
         operator.run("os", "reboot")
     print(f"{rounds.count(False)} of {len(rounds)} requests failed during the reboots")
     assert all(rounds)
-    reboots = subprocess.check_output(("docker", "inspect", "--format={{.RestartCount}}", *containers))
-    assert reboots.split() == [b"1"] * NODES
+    assert count_reboots(lab, *FIREWALLS) == [1] * NODES
     await_application(lab)
     assert VirtualIP(lab).holder() in CONTROL_PLANES
     for machine in lab.machines:

@@ -36,9 +36,9 @@ def power(lab: Lab, machine: Machine, verb: str) -> None:
         subprocess.run(inside, check=False, stdout=subprocess.DEVNULL)
 
 
-def start_after_reboots(lab: Lab) -> None:
-    """Let Docker start each machine again when it reboots, in place of firmware."""
-    containers = (container(lab, machine) for machine in lab.machines)
+def start_after_reboots(lab: Lab, *names: str) -> None:
+    """Let Docker start these machines, by default all, again when they reboot, in place of firmware."""
+    containers = (container(lab, each) for each in lab.machines if not names or each.name in names)
     subprocess.run(("docker", "update", "--restart=always", *containers), check=True)
 
 
