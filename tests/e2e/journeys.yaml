@@ -14,6 +14,7 @@ bring_own_network: {minutes: 9, paths: [kubeboot/plans/node_settings.py, kubeboo
 change_and_repair: {minutes: 14, paths: [kubeboot/plans/revival.py, kubeboot/operations/up/revival.py, kubeboot/cluster/state/start_obstacles.py, kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/operations/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 6, core: true, paths: [kubeboot/components/network/, kubeboot/operations/up/ipv6/, templates/flannel/, templates/firewall/restrict-ports.sh.j2, templates/kube-proxy/restore-packet-rules.sh]}
 check_conformance: {minutes: 16, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
+configure_cilium: {minutes: 30, paths: [kubeboot/cluster/cilium/, kubeboot/config/cilium, kubeboot/components/network/cilium, kubeboot/artifacts/tools.py, docs/pod-network.md, kubeboot/components/network/other_pod_network.py, vagrant/components/cilium/]}
 continue_from_60451dfb: {minutes: 6, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/operations/addons/]}
 continue_from_874e1e2c: {minutes: 6, core: true, paths: [kubeboot/cluster/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 13, paths: [kubeboot/engine/journal.py, kubeboot/cluster/setup/existing_settings.py]}
@@ -55,7 +56,7 @@ upgrade_dedicated_machines: {minutes: 7, core: true, paths: [kubeboot/base/waiti
 upgrade_from_oldest: {minutes: 35, paths: [kubeboot/operations/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/operations/adopt/steps/held_endpoints.py]}
 upgrade_to_next: {minutes: 6, paths: [kubeboot/config/versions.py, kubeboot/artifacts/components-1.38.json]}
 use_addons: {minutes: 10, paths: [templates/addons/, kubeboot/components/optional_addons/, kubeboot/cluster/charts/]}
-use_cilium: {minutes: 70, paths: [templates/firewall/firewall.sh.j2, kubeboot/cluster/cilium/, kubeboot/config/cilium, kubeboot/components/network/cilium, kubeboot/artifacts/tools.py, docs/pod-network.md, kubeboot/components/network/other_pod_network.py, vagrant/components/cilium/]}
+use_cilium: {minutes: 70, paths: [templates/firewall/firewall.sh.j2, kubeboot/cluster/cilium/, kubeboot/components/network/cilium, vagrant/components/cilium/]}
 use_ipv6: {minutes: 3, core: true, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
 use_own_runtime: {minutes: 6, core: true, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
 use_virtual_ip: {minutes: 4, core: true, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}

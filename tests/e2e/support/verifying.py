@@ -12,9 +12,9 @@ NEED_ADDONS = ("volume", "gateway")
 WITHOUT_POLICIES = (*NEED_ADDONS, "network-policy")
 
 
-def verify(cp: Machine, *, skipped: tuple[str, ...] = NEED_ADDONS) -> None:
+def verify(cp: Machine, *flags: str, skipped: tuple[str, ...] = NEED_ADDONS) -> None:
     """Assert that all checks pass on every Node. Only those in `skipped` may be skipped."""
-    report = json.loads(cp.run("kubeboot", "verify", "-o", "json").out)
+    report = json.loads(cp.run("kubeboot", "verify", "-o", "json", *flags).out)
     assert {each["name"] for each in report["checks"] if each["result"] != "passed"} <= set(skipped), report
     assert leftovers(cp) == []
     print(f"kubeboot verify: {report['seconds']:.1f} s")
