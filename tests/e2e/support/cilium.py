@@ -120,6 +120,8 @@ def lab_values() -> dict[str, Any]:
         "sysctlfix": {"enabled": False},
         "disableEnvoyVersionCheck": True,
         "devices": ["eth0", "eth1"],
+        # After a slow compilation on shared cores, an agent would admit only about one pod a minute.
+        "apiRateLimit": '{"endpoint-create": "auto-adjust:false"}',
     }
 
 
