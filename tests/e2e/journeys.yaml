@@ -56,7 +56,7 @@ upgrade_dedicated_machines: {minutes: 7, core: true, paths: [kubeboot/base/waiti
 upgrade_from_oldest: {minutes: 35, paths: [kubeboot/operations/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/operations/adopt/steps/held_endpoints.py]}
 upgrade_to_next: {minutes: 6, paths: [kubeboot/config/versions.py, kubeboot/artifacts/components-1.38.json]}
 use_addons: {minutes: 10, paths: [templates/addons/, kubeboot/components/optional_addons/, kubeboot/cluster/charts/]}
-use_cilium: {minutes: 70, paths: [templates/firewall/firewall.sh.j2, kubeboot/cluster/cilium/, kubeboot/components/network/cilium, vagrant/components/cilium/]}
+use_cilium: {minutes: 55, paths: [templates/firewall/firewall.sh.j2, kubeboot/cluster/cilium/, kubeboot/components/network/cilium, vagrant/components/cilium/]}
 use_ipv6: {minutes: 3, core: true, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
 use_own_runtime: {minutes: 6, core: true, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
 use_virtual_ip: {minutes: 4, core: true, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}

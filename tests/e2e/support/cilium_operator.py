@@ -29,8 +29,10 @@ from tests.e2e.support.upgrading import OLD
 WEB_IMAGE = "docker.io/library/httpd:"
 _TIMEOUT_SCALE = "6"
 """An agent compiles its programs before its first pod starts, which takes minutes if all share two cores."""
-_OTHERS_FILES = re.compile(r"files: /(run/xtables\.lock|run/cluster[-_]user|var/lib/etcd-snapshots/before-)")
-"""The lock that all users of iptables share, the client that measured traffic, and the upgrade's snapshot."""
+_OTHERS_FILES = re.compile(
+    r"files: /(run/((xtables|ufw)\.lock|cluster[-_]user)|var/lib/etcd-snapshots/before-)"
+)
+"""The locks of iptables and ufw, the client that measured traffic, and the upgrade's snapshot."""
 
 
 @dataclasses.dataclass(frozen=True)
