@@ -182,11 +182,7 @@ def test_helm_takes_cilium_over_without_interrupting_traffic(
     deploy_web(cp)
     await_application(lab)
     web = items(cp, "pods", "-l", "app=web")
-    addresses = {
-        pod["spec"]["nodeName"]: pod["status"]["podIP"]
-        for pod in web
-        if "deletionTimestamp" not in pod["metadata"]
-    }
+    addresses = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in web}
     client, server = sorted(addresses)[:2]
     pod = lab[client].run("pgrep", "--newest", "apache2|httpd").out.strip()
     running = cilium_pods(cp), certificates(cp)

@@ -7,7 +7,6 @@ share the test host's kernel.
 from __future__ import annotations
 
 import re
-import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +18,7 @@ from tests.e2e.support import git_site, oidc, restoring
 from tests.e2e.support.git_site import Site
 from tests.e2e.support.harness import Lab, Machine, difference, eventually, snapshot
 from tests.e2e.support.kube import get, kubectl, nodes
+from tests.e2e.support.power import start_after_reboots
 from tests.e2e.support.scheduled_snapshots import BUCKET, CREDENTIALS, start_s3
 from tests.e2e.support.upgrading import NEW, versions
 from tests.fakes import s3
@@ -253,9 +253,7 @@ def test_the_printed_file_of_the_cluster_has_an_empty_plan(site: Site) -> None:
 
 
 def test_a_pool_is_rebooted_after_its_check_and_keeps_its_settings(lab: Lab, site: Site, cp: Machine) -> None:
-    # This stands in for the firmware.
-    restart = ("docker", "update", "--restart=always", f"kubeboot-{lab.name}-worker-2")
-    subprocess.run(restart, check=True)
+    start_after_reboots(lab, "worker-2")
     site.run("kubeboot os reboot --limit storage --config site/cluster.yaml\ngrep -x worker-2 ~/checked")
     with Lab.connected(lab.name) as again:
         require_pool(cp, again["worker-2"], IN_STORAGE)
