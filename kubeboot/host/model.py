@@ -49,6 +49,7 @@ class Unit:
     name: str
     loaded: bool = False
     active: str = "inactive"
+    """systemd's ActiveState, except that a unit stays "active" while it reloads."""
     enabled: bool = False
     pid: int = 0
     environment: Mapping[str, str] = dataclasses.field(default_factory=dict)

@@ -14,6 +14,8 @@ from kubeboot.host.model import Link, Listener, Mount, Process, Unit
 _SOCKET = re.compile(rb"socket:\[(\d+)\]")
 _LISTEN = {"tcp": "0A", "udp": "07"}
 _ENABLED = ("enabled", "enabled-runtime")
+_ALSO_ACTIVE = ("reloading", "refreshing")
+"""`systemctl is-active` also accepts these states, in which a unit keeps running."""
 
 
 def properties(out: bytes) -> dict[str, str]:
@@ -24,13 +26,14 @@ def properties(out: bytes) -> dict[str, str]:
 
 def unit(name: str, fields: Mapping[str, str], environ: bytes) -> Unit:
     """Return a unit from its properties and the environment of its main process."""
+    state = fields.get("ActiveState", "inactive")
     never_ran = fields.get("InactiveExitTimestampMonotonic") == "0"
     ends = (fields.get("Type"), fields.get("RemainAfterExit")) == ("oneshot", "no")
     is_skipped = fields.get("ConditionResult") == "no" and fields.get("ConditionTimestampMonotonic") != "0"
     return Unit(
         name=name,
         loaded=fields.get("LoadState") == "loaded",
-        active=fields.get("ActiveState", "inactive"),
+        active="active" if state in _ALSO_ACTIVE else state,
         enabled=fields.get("UnitFileState") in _ENABLED,
         pid=int(fields.get("MainPID", "0")),
         environment=environment(environ),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -28,6 +29,17 @@ def test_a_running_unit_with_the_environment_it_was_started_with() -> None:
     assert found.environment["KUBELET_CONFIG_ARGS"].startswith(
         "--config=/var/lib/kubelet/config.yaml --config"
     )
+
+
+@pytest.mark.parametrize(
+    ("state", "is_active"),
+    [
+        *((state, True) for state in ("active", "reloading", "refreshing")),
+        *((state, False) for state in ("inactive", "failed", "activating", "deactivating", "maintenance")),
+    ],
+)
+def test_a_unit_is_active_whenever_systemctl_is_active_succeeds(state: str, is_active: bool) -> None:
+    assert parse.unit("a.service", {"ActiveState": state}, b"").active == ("active" if is_active else state)
 
 
 def test_a_unit_that_does_not_exist() -> None:
