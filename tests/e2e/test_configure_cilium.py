@@ -9,7 +9,6 @@ import json
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -47,6 +46,9 @@ CONNECT = "import socket, sys; print(socket.socket(type=socket.SOCK_DGRAM).conne
 """This sends no packet, so only a program at the socket can know that the Service has no endpoints."""
 
 
+host_keeps_its_settings = pytest.fixture(cilium.require_same_host_settings, autouse=True)
+
+
 @pytest.fixture(scope="module")
 def operator(lab: Lab, place: Path) -> Operator:
     return cilium_operator.prepare(lab, place, FIREWALLS)
@@ -68,12 +70,6 @@ def hubble_states(cp: Machine) -> list[str]:
     agents = kubectl(cp, "get", "pods", "-n", "kube-system", "-l", AGENTS, "-o", "name").split()
     status = ("-n", "kube-system", "--", "cilium-dbg", "status", "-o", "json")
     return [json.loads(kubectl(cp, "exec", name, *status))["hubble"]["state"] for name in agents]
-
-
-@pytest.fixture(autouse=True)
-def host_keeps_its_settings(operator: Operator) -> Iterator[None]:
-    yield
-    assert cilium.host_settings() == operator.host_settings
 
 
 def test_up_creates_the_cluster_from_a_bundle(operator: Operator) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -45,15 +44,12 @@ AGENT_CHANGES = {
 """The chart's rights, as docs/security.md lists them."""
 
 
+host_keeps_its_settings = pytest.fixture(cilium.require_same_host_settings, autouse=True)
+
+
 @pytest.fixture(scope="module")
 def operator(lab: Lab, place: Path) -> Operator:
     return cilium_operator.prepare(lab, place, FIREWALLS)
-
-
-@pytest.fixture(autouse=True)
-def host_keeps_its_settings(operator: Operator) -> Iterator[None]:
-    yield
-    assert cilium.host_settings() == operator.host_settings
 
 
 def test_up_creates_the_cluster_from_a_bundle(lab: Lab, cp: Machine, operator: Operator) -> None:

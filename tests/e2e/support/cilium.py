@@ -83,6 +83,13 @@ def host_settings() -> dict[str, str]:
     return {str(file): file.read_text() for file in files if os.access(file, os.R_OK)}
 
 
+def require_same_host_settings() -> Iterator[None]:
+    """A fixture for each stage, because `down` would restore the settings before the journey ends."""
+    before = host_settings()
+    yield
+    assert host_settings() == before
+
+
 def cgroup_root(machine: Machine) -> int:
     """Return the id of the cgroup to which the machine's agent attaches its programs for sockets."""
     return int(machine.run("unshare", "--mount", "sh", "-c", _CGROUP_ROOT).out)

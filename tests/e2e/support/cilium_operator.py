@@ -45,7 +45,6 @@ class Operator:
     lab: Lab
     place: Path
     before: Mapping[str, dict[str, str]]
-    host_settings: Mapping[str, str] = dataclasses.field(default_factory=cilium.host_settings)
     seconds: dict[str, float] = dataclasses.field(default_factory=dict)
 
     @property
@@ -57,7 +56,7 @@ class Operator:
         adoption.write_config(Path(self.config), artifacts=artifacts, **fields)
 
     def configure_cilium(self, values: dict[str, Any], **options: object) -> None:
-        self.configure(addons={"cilium": {"values": cilium.lab_values() | values, **options}})
+        self.configure(addons=_addons(values, **options))
 
     def run(self, *argv: str, code: int = 0) -> Done:
         variables = {"PATH": cilium_bundle.path_without_helm(), "KUBEBOOT_TIMEOUT_SCALE": _TIMEOUT_SCALE}
@@ -74,9 +73,7 @@ class Operator:
         assert f"machines: {len(self.lab.machines)} unchanged" in output, output
 
     def create_from_bundle(self, values: dict[str, Any], **fields: object) -> None:
-        self.configure(
-            addons={"cilium": {"values": cilium.lab_values() | values}}, openFirewall=True, **fields
-        )
+        self.configure(addons=_addons(values), openFirewall=True, **fields)
         bundle = cilium_bundle.create(self.place / "site.bundle", self.config, cilium_bundle.directory())
         cilium_bundle.give(self.lab, bundle)
         self.create("cilium")
@@ -94,6 +91,10 @@ class Operator:
             assert cilium.programs(machine) == []
             assert "CILIUM" not in machine.run("iptables-save").out
             assert machine.run("ip", "rule").out.split()[4::5] == ["local", "main", "default"]
+
+
+def _addons(values: dict[str, Any], **options: object) -> dict[str, Any]:
+    return {"cilium": {"values": cilium.lab_values() | values, **options}}
 
 
 def prepare(lab: Lab, place: Path, by_machine: Mapping[str, str]) -> Operator:
