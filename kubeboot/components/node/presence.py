@@ -36,6 +36,6 @@ def responding_address(host: HostView, addresses: tuple[str, ...]) -> str | None
 
 
 def _responds(host: HostView, address: str, port: int) -> bool:
-    """A refusal shows a running machine too. Through SSH, only the text tells it from other failures."""
+    """A refusal shows a running machine too."""
     error = connections.dial_error(host, address, port)
-    return error is None or "connection refused" in str(error).lower()
+    return error is None or isinstance(error, ConnectionRefusedError)

@@ -21,8 +21,19 @@ from kubeboot.host.ssh.identities import Identities
 _FAMILIES = {"inet": socket.AF_INET, "inet6": socket.AF_INET6}
 
 
+class ChannelRefused(paramiko.ChannelException):
+    """`description` is the server's own text, which paramiko discards. It is not trusted."""
+
+    def __init__(self, code: int, description: str) -> None:
+        super().__init__(code, paramiko.common.CONNECTION_FAILED_CODE.get(code, "(unknown code)"))
+        self.description = description
+
+
 class Transport(paramiko.Transport):
-    """Prefers AES-GCM, which takes half the CPU of AES-CTR with a MAC. Asks for known host keys first."""
+    """Prefers AES-GCM, which takes half the CPU of AES-CTR with a MAC. Asks for known host keys first.
+
+    Each thread learns why its own channel was refused, whereas paramiko keeps one reason for all threads.
+    """
 
     _preferred_ciphers = (
         "aes128-gcm@openssh.com",
@@ -30,6 +41,31 @@ class Transport(paramiko.Transport):
         *(name for name in paramiko.Transport._preferred_ciphers if "gcm" not in name),  # type: ignore[attr-defined]
     )
     known: tuple[str, ...] = ()
+
+    def __init__(self, sock: Any, **options: Any) -> None:  # noqa: ANN401 - as paramiko calls it
+        super().__init__(sock, **options)
+        self._opening = threading.local()
+        self._refusals: dict[int | None, ChannelRefused] = {}
+
+    def open_channel(self, *arguments: Any, **options: Any) -> paramiko.Channel:  # noqa: ANN401 - paramiko's
+        """Raise ChannelRefused if the server refuses the channel."""
+        self._opening.number = None
+        try:
+            return super().open_channel(*arguments, **options)
+        except paramiko.SSHException as error:
+            raise self._refusals.pop(self._opening.number, error) from None
+
+    def _next_channel(self) -> int:
+        number: int = super()._next_channel()  # type: ignore[misc]
+        self._opening.number = number
+        return number
+
+    def _parse_channel_open_failure(self, message: paramiko.Message) -> None:
+        number, code, description = message.get_int(), message.get_int(), message.get_text()
+        if number in self.channel_events:
+            self._refusals[number] = ChannelRefused(code, description)
+        message.rewind()
+        super()._parse_channel_open_failure(message)  # type: ignore[misc]
 
     @property
     def preferred_keys(self) -> tuple[str, ...]:

@@ -155,7 +155,7 @@ class SessionTracker:
                 with ssh_transport.close_after(transport, 2 * answer):
                     return ssh_transport.ordered(transport.open_session(timeout=answer))
             except ssh_transport.CONNECTION_ERRORS as err:
-                if not ssh_transport.refused(err, transport):
+                if not isinstance(err, paramiko.ChannelException):
                     raise self._lost_unsent(transport, err) from err
                 self._forget_closed()
                 if self._close_idle_shell() or self._open or opened != self._opened:  # others make progress

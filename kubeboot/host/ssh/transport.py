@@ -93,7 +93,7 @@ class ReconnectingTransport:
             with close_after(transport, deadlines.answer):
                 transport.open_session(timeout=deadlines.answer).close()
         except CONNECTION_ERRORS as err:
-            if refused(err, transport):
+            if isinstance(err, paramiko.ChannelException):
                 return
             silence = TimeoutError(f"no response for {silent_for + deadlines.answer:g} s")
             cause = silence if silent_for or transport.is_active() else err
@@ -317,12 +317,3 @@ def close_channel(channel: paramiko.Channel, seconds: float) -> None:
     if not channel.closed:
         with close_after(channel.get_transport(), seconds), contextlib.suppress(*CONNECTION_ERRORS):
             channel.close()
-
-
-def refused(err: Exception, transport: paramiko.Transport) -> bool:
-    """Return whether the server refused a channel.
-
-    paramiko keeps one reason for all threads; the second one gets "Unable to open channel".
-    """
-    without_reason = transport.is_active() and "Unable to open channel" in str(err)
-    return isinstance(err, paramiko.ChannelException) or without_reason

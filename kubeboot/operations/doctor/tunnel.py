@@ -135,7 +135,6 @@ def connect_to_next(context: DoctorContext, known: Iterable[peers.Peer]) -> dict
 
 def _check_connections(context: DoctorContext) -> Iterator[Finding]:
     errors = connect_to_next(context, peers.find_peers(context))
-    # sshd reports a closed port and a Node that WireGuard does not know as the same error.
     refused = [peer for peer in errors if isinstance(errors[peer], ConnectionRefusedError)]
     if silent := [peer for peer in errors if errors[peer] and peer not in refused]:
         yield peers.unreachable(context, silent)
@@ -143,7 +142,7 @@ def _check_connections(context: DoctorContext) -> Iterator[Finding]:
         yield Finding(
             "TunnelUntested",
             f"connections through the tunnel to port {serving.PORT} of {peers.names(refused)} are rejected: "
-            "either the kubelet does not accept them, or WireGuard does not know that Node",
+            "either the kubelet does not listen there, or a firewall rejects them",
             f"if `ping {arg(refused[0].address)}` also fails on this machine: {_restart_flannel(context)}",
             "warning",
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import io
 import socket
 import threading
@@ -20,6 +21,7 @@ from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.errors import EncryptedKey
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Deadlines, Login
+from tests.fakes import ports
 from tests.fakes import sshd as servers
 from tests.fakes.ssh_machine import PATIENT, QUICK, failing, in_thread, reached, until
 from tests.fakes.sshd import Sshd
@@ -245,9 +247,24 @@ def test_an_address_is_reached_through_the_machine(
                 far.settimeout(60.0)
             assert far.recv(1) == b""
             far.close()
-        with pytest.raises(OSError, match=r"refused|failed"):
+        with pytest.raises(ConnectionRefusedError):
             host.dial("127.0.0.1", port)
     assert [record for record in caplog.records if record.levelname == "ERROR"] == []
+
+
+@pytest.mark.parametrize("more", ["", "AllowTcpForwarding no"])
+def test_only_a_refused_connection_is_reported_as_refused(tmp_path: Path, more: str) -> None:
+    """Threads dial at once. The kernel rejects TCP to loopback's broadcast address as unreachable."""
+
+    def failure(address: str) -> type[OSError]:
+        with pytest.raises(OSError) as raised:
+            host.dial(address, port, 60.0)
+        return raised.type
+
+    expected = {"127.0.0.1": ConnectionRefusedError, "127.255.255.255": OSError}
+    with servers.running(tmp_path / "sshd", more=more) as sshd, reached(sshd) as host, ports.kept() as port:
+        ended = [in_thread(functools.partial(failure, address)) for address in [*expected] * 4]
+        assert [end() for end in ended] == [*expected.values()] * 4
 
 
 def _all_of(end: socket.socket, size: int) -> bytes:

@@ -138,4 +138,4 @@ def test_an_agent_at_any_socket_is_asked_for_its_keys(
 
 def test_paramiko_still_has_the_messages_that_are_recognised() -> None:
     source = "".join(path.read_text() for path in Path(inspect.getfile(paramiko)).parent.glob("*.py"))
-    assert [text for text in (*errors._MISCLASSIFIED, "Unable to open channel") if text not in source] == []
+    assert [text for text in errors._MISCLASSIFIED if text not in source] == []
