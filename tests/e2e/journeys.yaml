@@ -14,7 +14,7 @@ bring_own_network: {minutes: 9, paths: [kubeboot/plans/node_settings.py, kubeboo
 change_and_repair: {minutes: 14, paths: [kubeboot/plans/revival.py, kubeboot/operations/up/revival.py, kubeboot/cluster/state/start_obstacles.py, kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/operations/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 6, core: true, paths: [kubeboot/components/network/, kubeboot/operations/up/ipv6/, templates/flannel/, templates/firewall/restrict-ports.sh.j2, templates/kube-proxy/restore-packet-rules.sh]}
 check_conformance: {minutes: 16, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
-configure_cilium: {minutes: 35, paths: [kubeboot/cluster/cilium/, kubeboot/config/cilium, kubeboot/components/network/cilium, kubeboot/artifacts/tools.py, docs/pod-network.md, kubeboot/components/network/other_pod_network.py, vagrant/components/cilium/]}
+configure_cilium: {minutes: 26, paths: [kubeboot/cluster/cilium/, kubeboot/config/cilium, kubeboot/components/network/cilium, kubeboot/artifacts/tools.py, docs/pod-network.md, kubeboot/components/network/other_pod_network.py, vagrant/components/cilium/]}
 continue_from_60451dfb: {minutes: 6, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/operations/addons/]}
 continue_from_874e1e2c: {minutes: 6, core: true, paths: [kubeboot/cluster/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 13, paths: [kubeboot/engine/journal.py, kubeboot/cluster/setup/existing_settings.py]}
