@@ -79,8 +79,9 @@ def test_the_dns_proxy_works_behind_each_firewall(lab: Lab, cp: Machine, operato
 
 
 def test_the_agents_probes_pass_the_firewalls(cp: Machine) -> None:
+    """Four agents probe every 132 seconds, so one that was just restarted may need two rounds to count."""
     status = ("exec", "-n", "kube-system", "daemonset/cilium", "--", "cilium-dbg", "status")
-    eventually("the probes", 180, lambda: f"{NODES}/{NODES} reachable" in kubectl(cp, *status))
+    eventually("the probes", 420, lambda: f"{NODES}/{NODES} reachable" in kubectl(cp, *status))
 
 
 def test_doctor_and_status_are_clean(lab: Lab, cp: Machine) -> None:
