@@ -219,6 +219,17 @@ def test_without_a_record_lost_settings_are_reported_and_new_versions_are_not() 
     assert "conf.d" in warning and copy_named_in(world, warning).endswith(b"[debug]\n")
 
 
+@pytest.mark.parametrize(("names", "is_edit"), [("cp-1 localhost", False), ("cp-1 mine", True)])
+def test_an_earlier_list_of_the_approver_is_an_edit_only_if_an_item_is_lost(
+    names: str, is_edit: bool
+) -> None:
+    host, path = FakeHost(), "/etc/systemd/system/kubeboot-approver.service"
+    line = 'Environment="KUBEBOOT_APPROVER_RESERVED={}"\n'
+    host.write(path, line.format(names).encode())
+    new = line.format("::1 localhost cp-1").encode()
+    assert (unrecorded_files.find_edit(host, path, new) is not None) is is_edit
+
+
 @pytest.mark.parametrize(("page", "is_edit"), [("serving", False), ("mine", True)])
 def test_the_earlier_health_check_of_keepalived_is_not_an_edit(page: str, is_edit: bool) -> None:
     host, path = FakeHost(), "/etc/kubernetes/keepalived/keepalived.conf"
