@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from lablib import build
+from lablib import build, machine_share
 
 from tests.e2e.support import (
     addons,
@@ -205,7 +205,7 @@ def test_down_leaves_nothing_of_cilium(operator: Operator) -> None:
 def test_flannel_then_works_without_a_reboot(lab: Lab, cp: Machine, operator: Operator) -> None:
     for machine in lab.machines:
         firewalls.stop(machine, FIREWALLS[machine.name])
-    cilium_bundle.give(lab, build.build(since=cilium_bundle.SINCE))
+    machine_share.give_bundle(lab.name, build.build(since=cilium_bundle.SINCE))
     operator.configure()
     operator.create("flannel")
     verify(cp, skipped=WITHOUT_POLICIES)

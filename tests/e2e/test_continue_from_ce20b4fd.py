@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from lablib import build, lock, machine_share, machine_state
+from lablib import build, lock, machine_share
 
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.components.network import cni_config
@@ -80,10 +80,9 @@ def test_up_and_init_replace_files_but_no_version_etcd_or_api_server(lab: Lab, o
         assert "client-key-data" in machine.run("cat", "/etc/kubernetes/scheduler.conf").out
         machine.run("kubeboot", "init", "--config", "-", stdin=earlier.HEAD.encode())
     kubeboot(lab, "plan", "--bundle", str(old_bundle))
-    default = machine_state.directory(lab.name) / "share" / machine_state.BUNDLE
-    machine_share.link_file(old_bundle, default)  # doctor needs the running version in the machine's bundle.
+    machine_share.give_bundle(lab.name, old_bundle)  # doctor needs a bundle with the running version.
     await_health(*lab.machines)
-    machine_share.link_file(build.build(), default)
+    machine_share.give_bundle(lab.name, build.build())
     assert state() == before
 
 

@@ -20,6 +20,7 @@ from pathlib import Path
 from kubeboot.base import errors
 from lablib import cache, tools
 from lablib.machine_state import BUNDLE, SHARE
+from lablib.machine_state import directory as lab_directory
 from lablib.progress import say
 
 # The benchmarks of earlier commits execute the `sys.path` line alone, so it must be self-contained.
@@ -145,6 +146,11 @@ def _link_tree(source: Path, target: Path) -> None:
     shutil.rmtree(partial, ignore_errors=True)
     shutil.copytree(source, partial, copy_function=_link_or_copy)
     partial.rename(target)
+
+
+def give_bundle(lab: str, bundle: Path) -> None:
+    """Make this the bundle that the lab's inventory and its machines name."""
+    link_file(bundle, lab_directory(lab) / "share" / BUNDLE)
 
 
 def link_file(source: Path, target: Path) -> None:

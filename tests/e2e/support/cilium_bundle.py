@@ -12,14 +12,14 @@ import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from lablib import build, cache, lock, machine_share, machine_state
+from lablib import build, cache, lock, machine_share
 
 from kubeboot.artifacts import bundle_writer, oci, releases
 from kubeboot.artifacts import lock as checksums
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.bundle_writer import Blob
 from tests.e2e.support import cilium, component_programs
-from tests.e2e.support.harness import TOP, Lab, Machine
+from tests.e2e.support.harness import TOP, Machine
 
 SINCE = "1.36"
 CHART = f"helm.cilium.io/cilium-{cilium.VERSION}.tgz"
@@ -71,11 +71,6 @@ def create(path: Path, config: str, source: Path) -> Path:
 def path_without_helm() -> str:
     directories = os.environ["PATH"].split(os.pathsep)
     return os.pathsep.join(each for each in directories if not shutil.which("helm", path=each))
-
-
-def give(lab: Lab, bundle: Path) -> None:
-    """Make this the bundle that the lab's inventory and its machines name."""
-    machine_share.link_file(bundle, machine_state.directory(lab.name) / "share" / machine_state.BUNDLE)
 
 
 def import_images(bundle: Path, prefix: str, *nodes: Machine) -> None:

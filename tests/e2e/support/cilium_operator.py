@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from lablib import build
+from lablib import build, machine_share
 
 from tests.e2e.support import (
     adoption,
@@ -75,7 +75,7 @@ class Operator:
     def create_from_bundle(self, values: dict[str, Any], **fields: object) -> None:
         self.configure(addons=_addons(values), openFirewall=True, **fields)
         bundle = cilium_bundle.create(self.place / "site.bundle", self.config, cilium_bundle.directory())
-        cilium_bundle.give(self.lab, bundle)
+        machine_share.give_bundle(self.lab.name, bundle)
         self.create("cilium")
         cilium_bundle.import_images(build.build(), WEB_IMAGE, *self.lab.machines)
 
